@@ -28,6 +28,7 @@ from replication.types import (
     LogPosition,
     Membership,
     NodeId,
+    Offset,
     Position,
     Term,
     WriteSequence,
@@ -276,6 +277,10 @@ class HistoryCopy(Protocol):
         """Return the next whole frames, or nothing at the end. Raises LogCorrupt."""
         ...
 
+    def skip_to(self, offset: Offset) -> None:
+        """Read no more frames that end at or below this offset."""
+        ...
+
     def close(self) -> None:
         """Release the history's files."""
         ...
@@ -294,8 +299,13 @@ class LogInstaller(Protocol):
         """Whether the part received so far is a usable log. See `HistoryCopy.end_min`."""
         ...
 
+    @property
+    def history_end(self) -> Offset:
+        """The end of the history's frames that were received so far, or 0 if there are none."""
+        ...
+
     async def write_history(self, frames: bytes) -> None:
-        """Validate and store the next result of `HistoryCopy.read`. Raises LogCorrupt."""
+        """Validate and store the frames of `HistoryCopy.read` from `history_end` on. Raises LogCorrupt."""
         ...
 
     async def write(self, frames: bytes) -> None:

@@ -11,7 +11,8 @@ disappear with the old log. For the same reason, it refuses a copy in these case
 
 An interrupted install is not wasted. The received part is committed, so it replaces the log as a
 shorter copy if that loses nothing (`_may_keep`). The leader then continues with ordinary appends. A
-large copy therefore does not restart when the network fails or the leader changes.
+large copy therefore does not restart when the network fails or the leader changes. A copy that is
+interrupted within its history is suspended instead (`suspended_installs`).
 
 A newer install cancels an older one of the same group. Once a copy has begun to replace the log, it
 cannot be cancelled, and it completes even if its stream breaks.
@@ -27,6 +28,7 @@ from typing import TYPE_CHECKING
 from replication.errors import LogCorrupt, ReplicationError
 from replication.log import LogInstaller, ReplicaLog
 from replication.multiraft.settings import ReplicationSettings
+from replication.multiraft.suspended_installs import SuspendedInstalls
 from replication.ports import CallFailed, StatusCode
 from replication.raft.effects import Role
 from replication.raft.events import LeaderHeard
@@ -37,7 +39,7 @@ from replication.transport.messages import (
     InstallChunk,
     InstallProgress,
 )
-from replication.types import GroupId, NodeId, Position
+from replication.types import GroupId, NodeId, Offset, Position
 
 if TYPE_CHECKING:
     from collections.abc import Mapping
@@ -84,6 +86,7 @@ class InstallReceiver:
         self._settings = settings
         self._tasks = tasks
         self._incoming: dict[GroupId, _Incoming] = {}
+        self._suspended = SuspendedInstalls(tasks)
 
     async def receive(self, node_id: NodeId, bulk: BulkReceiver) -> None:
         """Serve one bulk stream. Raises CallFailed."""
@@ -163,44 +166,44 @@ class InstallReceiver:
                 received += len(chunk.data)
                 await bulk.send(_progress(begin, group, received))
             snapshot = b"".join(parts)
-        installer = await group.log.begin_install(
+        installer = await self._suspended.take(group, begin) or await group.log.begin_install(
             begin.start, begin.membership, begin.log_state, snapshot, begin.history
         )
+        is_writing = False
         try:
             while True:
                 chunk = await _chunk(bulk, begin)
                 if chunk.snapshot:
                     raise _Refused("the snapshot is longer than its announced size")
+                is_writing = True
                 if chunk.history:
                     await installer.write_history(chunk.data)
                 elif chunk.data:
                     await installer.write(chunk.data)
-                received += len(chunk.data)
+                is_writing, received = False, received + len(chunk.data)
                 if chunk.last:
                     break
-                await bulk.send(_progress(begin, group, received))
+                await bulk.send(_progress(begin, group, received, installer.history_end))
             _check_may_replace(group, begin)
-        except BaseException as failure:
-            if not self._keep(group, begin, installer, incoming, failure):
+        except (CallFailed, _Interrupted, asyncio.CancelledError):
+            is_kept = self._keep(group, begin, installer, incoming)
+            if not is_kept and (is_writing or not self._suspended.add(group, begin, installer)):
                 await installer.abort()
+            raise
+        except BaseException:
+            await installer.abort()
             raise
         incoming.finishing = True
         await self._replace_log(group, installer)
         await bulk.send(_progress(begin, group, received, done=True))
 
     def _keep(
-        self,
-        group: Group,
-        begin: InstallBegin,
-        installer: LogInstaller,
-        incoming: _Incoming,
-        failure: BaseException,
+        self, group: Group, begin: InstallBegin, installer: LogInstaller, incoming: _Incoming
     ) -> bool:
         """Start installing the received part of an interrupted copy. Return False if it is
         unusable.
         """
-        interrupted = isinstance(failure, (CallFailed, _Interrupted, asyncio.CancelledError))
-        if not interrupted or not _may_keep(group, begin, installer):
+        if not _may_keep(group, begin, installer):
             return False
 
         async def work() -> None:
@@ -291,7 +294,7 @@ async def _chunk(bulk: BulkReceiver, begin: InstallBegin) -> InstallChunk:
 
 
 def _progress(
-    begin: InstallBegin, group: Group, received: int, *, done: bool = False
+    begin: InstallBegin, group: Group, received: int, history_end: int = 0, *, done: bool = False
 ) -> InstallProgress:
     return InstallProgress(
         begin.group_id,
@@ -301,6 +304,7 @@ def _progress(
         received,
         done=done,
         end=begin.end if done else Position(0),
+        history_end=Offset(history_end),
     )
 
 

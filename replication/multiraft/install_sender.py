@@ -33,7 +33,7 @@ from replication.transport.messages import (
 )
 from replication.transport.peers import Peers
 from replication.transport.wire import ProtocolError
-from replication.types import LogPosition, Membership, NodeId, Position, ReplicaId, Term
+from replication.types import LogPosition, Membership, NodeId, Offset, Position, ReplicaId, Term
 
 _ANSWER_TIMEOUT_S = 30.0
 """How long the sender waits for each response, including the one that follows the final fsync."""
@@ -176,13 +176,15 @@ class InstallSender:
             await copy.send(snapshot[at : at + size], snapshot=True)
 
     async def _send_history(self, copy: _Copy, history: HistoryCopy) -> None:
-        group, begin = copy.group, copy.begin
+        group, begin, is_first = copy.group, copy.begin, True
         while frames := await history.read(self._settings.install_chunk_bytes):
             self._check(group, begin.term)
             if not group.membership.is_voter(begin.to):
                 await self._copy_rate.take(len(frames))
             await copy.send(frames, history=True)
-            group.copied[begin.to] = history.read_end
+            if is_first:  # The receiver may have kept more from an interrupted attempt.
+                history.skip_to(await copy.history_end())
+            group.copied[begin.to], is_first = history.read_end, False
 
     async def _send_log(self, copy: _Copy) -> None:
         group, begin = copy.group, copy.begin
@@ -234,6 +236,13 @@ class _Copy:
         await self._bulk.send(
             InstallChunk(begin.group_id, begin.to, begin.install_id, snapshot, data, last, history)
         )
+
+    async def history_end(self) -> Offset:
+        """Wait for the answers to all chunks so far, and return how far the receiver's history reaches."""
+        progress = await self._answer()
+        while self._received < self._sent:
+            progress = await self._answer()
+        return progress.history_end
 
     async def wait_done(self) -> None:
         """Wait until the receiver has durably stored the whole copy."""

@@ -14,6 +14,7 @@ from replication.types import (
     LogPosition,
     Membership,
     NodeId,
+    Offset,
     Position,
     ReplicaId,
     Term,
@@ -153,6 +154,8 @@ class InstallProgress:
     done: bool = False
     end: Position = Position(0)
     failure: str = ""
+    history_end: Offset = Offset(0)
+    """The offset below which the receiver has the history, perhaps from an interrupted install."""
 
 
 class BulkReceiver(Protocol):

@@ -25,7 +25,7 @@ from replication.transport.messages import (
     LedGroup,
     ReportCursor,
 )
-from replication.types import GroupId, LogPosition, NodeId, Position, ReplicaId, Term
+from replication.types import GroupId, LogPosition, NodeId, Offset, Position, ReplicaId, Term
 from replication.v1 import peer_service_pb2 as pb
 from replication.v1.membership_mapping import membership_from_proto, membership_to_proto
 
@@ -272,6 +272,7 @@ def install_progress_from_proto(message: pb.InstallProgress) -> InstallProgress:
         message.done,
         Position(message.end_offset),
         message.failure,
+        Offset(message.history_end),
     )
 
 
@@ -289,6 +290,7 @@ def install_progress_to_proto(
     message.done = value.done
     message.end_offset = value.end
     message.failure = value.failure
+    message.history_end = value.history_end
     return message
 
 

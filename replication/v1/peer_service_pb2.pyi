@@ -369,7 +369,7 @@ class BulkResponse(_message.Message):
     def __init__(self, hello: _Optional[_Union[Hello, _Mapping]] = ..., progress: _Optional[_Union[InstallProgress, _Mapping]] = ...) -> None: ...
 
 class InstallProgress(_message.Message):
-    __slots__ = ("group_id", "from_replica_id", "install_id", "term", "received_bytes", "done", "end_offset", "failure")
+    __slots__ = ("group_id", "from_replica_id", "install_id", "term", "received_bytes", "done", "end_offset", "failure", "history_end")
     GROUP_ID_FIELD_NUMBER: _ClassVar[int]
     FROM_REPLICA_ID_FIELD_NUMBER: _ClassVar[int]
     INSTALL_ID_FIELD_NUMBER: _ClassVar[int]
@@ -378,6 +378,7 @@ class InstallProgress(_message.Message):
     DONE_FIELD_NUMBER: _ClassVar[int]
     END_OFFSET_FIELD_NUMBER: _ClassVar[int]
     FAILURE_FIELD_NUMBER: _ClassVar[int]
+    HISTORY_END_FIELD_NUMBER: _ClassVar[int]
     group_id: int
     from_replica_id: int
     install_id: int
@@ -386,4 +387,5 @@ class InstallProgress(_message.Message):
     done: bool
     end_offset: int
     failure: str
-    def __init__(self, group_id: _Optional[int] = ..., from_replica_id: _Optional[int] = ..., install_id: _Optional[int] = ..., term: _Optional[int] = ..., received_bytes: _Optional[int] = ..., done: bool = ..., end_offset: _Optional[int] = ..., failure: _Optional[str] = ...) -> None: ...
+    history_end: int
+    def __init__(self, group_id: _Optional[int] = ..., from_replica_id: _Optional[int] = ..., install_id: _Optional[int] = ..., term: _Optional[int] = ..., received_bytes: _Optional[int] = ..., done: bool = ..., end_offset: _Optional[int] = ..., failure: _Optional[str] = ..., history_end: _Optional[int] = ...) -> None: ...

@@ -21,7 +21,7 @@ from typing import Final
 
 from replication.errors import LogCorrupt, StorageFailed, invariant
 from replication.ports import Disk
-from replication.types import GroupCreation, LogPosition, Membership
+from replication.types import GroupCreation, LogPosition, Membership, Offset
 from streamlog.storage import snapshot_file
 from streamlog.storage.history.history import History
 from streamlog.storage.history.history_copy import IncomingHistory
@@ -73,6 +73,10 @@ class StagedInstall:
     @property
     def may_finish(self) -> bool:
         return self.incoming.is_ordered_by(self.segments.state.orders)
+
+    @property
+    def history_end(self) -> Offset:
+        return self.incoming.end
 
     async def write_history(self, frames: bytes) -> None:
         await self.incoming.write(frames)

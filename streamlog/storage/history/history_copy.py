@@ -17,7 +17,7 @@ from google.protobuf.message import DecodeError
 
 from replication.errors import LogCorrupt
 from replication.types import LogPosition, Offset, Position
-from streamlog.model.batch import iterate_frames
+from streamlog.model.batch import CorruptFrame, iterate_frames
 from streamlog.storage.history.history import History, Manifest
 from streamlog.storage.history.history_file import FileWriter, HistoryFile
 from streamlog.storage.segments.orders import NO_ORDER, Order
@@ -55,6 +55,11 @@ class OutgoingHistory:
             self._unsent.pop()
         return frames
 
+    def skip_to(self, offset: Offset) -> None:
+        self._offset = max(self._offset, offset)
+        while self._unsent and self._unsent[-1].info.end <= offset:
+            self._unsent.pop()
+
     def close(self) -> None:
         self._history.copies -= 1
         self._using.close()
@@ -72,21 +77,36 @@ class IncomingHistory:
             raise self._mismatch(f"its manifest is malformed: {error}") from error
         self._files: list[HistoryFile] = []
         self._writer: FileWriter | None = None
+        self.end = Offset(0)
+        """The offset below which all frames are stored."""
 
     async def write(self, frames: bytes) -> None:
-        """Store the next frames, which all belong to one file. Raises LogCorrupt or StorageFailed."""
+        """Store the next frames, which all belong to one file. Raises LogCorrupt or StorageFailed.
+
+        A sender that continues an interrupted copy may repeat frames, which are left out.
+        """
+        if not (frames := self._without_repeats(frames)):
+            return
         if len(self._files) == len(self._manifest.files):
             raise self._mismatch("it has more frames than its manifest lists")
         info = self._manifest.files[len(self._files)]
         writer = self._writer = self._writer or self.history.new_file(info.base, info.created_at_ms)
         async with self.history.changing():
             await writer.append(frames)
+            self.end = writer.end
             if writer.end < info.end:
                 return
             if (writer.end, writer.size_bytes) != (info.end, info.size_bytes):
                 raise self._mismatch(f"a file ends at offset {writer.end}, which {info} does not")
             self._files.append(await writer.finish(info.first_tombstone, info.max_timestamp_ms))
             self._writer = None
+
+    def _without_repeats(self, frames: bytes) -> bytes:
+        try:
+            new = (at for at, header in iterate_frames(frames) if header.end_offset > self.end)
+            return frames[next(new, len(frames)) :]
+        except CorruptFrame as error:
+            raise self._mismatch(error.detail) from error
 
     def is_ordered_by(self, orders: Sequence[Order]) -> bool:
         """Return whether a log with these orders knows that it has this history, and its tier."""

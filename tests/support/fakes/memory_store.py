@@ -18,6 +18,7 @@ from replication.types import (
     LogPosition,
     Membership,
     NodeId,
+    Offset,
     Position,
     Term,
     WriteSequence,
@@ -231,6 +232,8 @@ class MemoryReplicaLog:
 
 class _Installer:
     """Implements replication.log.LogInstaller."""
+
+    history_end = Offset(0)
 
     def __init__(self, log: MemoryReplicaLog, store: MemoryStore, contents: Contents) -> None:
         self._log = log

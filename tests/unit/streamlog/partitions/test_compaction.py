@@ -1,5 +1,6 @@
 """Compaction, exact trims and erasure on whole nodes in virtual time."""
 
+import asyncio
 import random
 
 import pytest
@@ -182,6 +183,69 @@ def test_a_copy_whose_history_ends_early_is_not_installed(make_world, monkeypatc
     monkeypatch.setattr(OutgoingHistory, "read", read)
     world.run(10)
     assert (installs(world, away), world.records(away)) == (1, latest(written))
+
+
+def interrupted_copy(make_world, monkeypatch):
+    """Cut a returning replica off after three files of its copy. Also return the offsets that are sent."""
+    monkeypatch.setattr(cleaner, "FOLLOWER_WAIT_MS", 1_000)
+    world = make_world({"delete.retention.ms": "2s"}, nodes=3)
+    world.stop(away := world.follower())
+    written = fill(world, keys=1_000)
+    world.run(6)
+    read, sent = OutgoingHistory.read, []
+
+    async def slowly(copy, max_bytes):
+        await asyncio.sleep(0.1)
+        if len(sent) == 3:
+            for other in (1, 2, 3):
+                world.fabric.block(f"node{other}", f"node{away}")
+        sent.append(copy._offset)
+        return await read(copy, max_bytes)
+
+    monkeypatch.setattr(OutgoingHistory, "read", slowly)
+    world.start(away)
+    world.wait(lambda: len(sent) > 3)
+    return world, away, written, sent
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(
+    "can_skip", [True, False], ids=["new leader", "leader of an older release"]
+)
+def test_an_interrupted_copy_continues_within_its_history(make_world, monkeypatch, can_skip):
+    world, away, written, sent = interrupted_copy(make_world, monkeypatch)
+    if not can_skip:
+        monkeypatch.setattr(OutgoingHistory, "skip_to", lambda *_: None)
+    world.run(40)
+    world.fabric.unblock_all()
+    world.run(20)
+    assert (installs(world, away), sent.count(sent[1])) == (1, 1 if can_skip else 2)
+    world.restart()
+    assert world.records(away) == latest(written)
+
+
+@pytest.mark.long
+def test_an_interrupted_copy_is_not_joined_to_a_later_history(make_world, monkeypatch):
+    world, away, written, sent = interrupted_copy(make_world, monkeypatch)
+    world.run(40)
+    gone = latest(written)[0][1]
+    world.put((gone, None))
+    written = [*(each for each in written if each[1] != gone), *fill(world, first=5_000)]
+    world.run(20)
+    before = len(sent)
+    world.fabric.unblock_all()
+    world.run(20)
+    assert len(set(sent[before:])) == len(sent[before:])  # The first attempt has succeeded.
+    assert (installs(world, away), world.records(away)) == (1, latest(written))
+
+
+@pytest.mark.long
+def test_the_part_of_a_copy_that_nobody_continues_is_deleted(make_world, monkeypatch):
+    world, away, _, _ = interrupted_copy(make_world, monkeypatch)
+    world.run(60)
+    assert files(world, away, ".history/0")
+    world.run(150)
+    assert not files(world, away, ".history/0")
 
 
 def test_a_replica_that_returns_soon_needs_no_copy(make_world):

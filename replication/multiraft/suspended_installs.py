@@ -1,0 +1,92 @@
+"""Keeps the staged files of a snapshot install that was interrupted within its history.
+
+A part of a history is not a usable log, so it cannot replace the log as other partial copies do.
+It is kept for a short time instead, and the leader's next attempt continues it.
+
+Invariant: a staged part is continued only by the same leader, with the same history.
+Invariant: it is deleted once the log gets entries in another way, so that no erasure misses it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from typing import TYPE_CHECKING, Final
+
+from replication.errors import ReplicationError
+from replication.log import LogInstaller
+from replication.tasks import TaskOwner, end
+from replication.transport.messages import InstallBegin
+from replication.types import GroupId
+
+if TYPE_CHECKING:
+    from replication.multiraft.group import Group
+
+CHECK_S: Final = 0.25
+KEEP_S: Final = 120.0
+
+
+@dataclass(slots=True)
+class _Suspended:
+    group: Group
+    begin: InstallBegin
+    installer: LogInstaller | None
+    """It is None once another attempt has taken it, or its deletion has begun."""
+    task: asyncio.Task[None] | None = None
+
+    def is_continued_by(self, group: Group, begin: InstallBegin) -> bool:
+        own = self.begin
+        attempt = replace(begin, install_id=own.install_id, term=own.term, end=own.end)
+        return group is self.group and replace(attempt, unconfirmed=own.unconfirmed) == own
+
+    async def delete(self) -> None:
+        installer, self.installer = self.installer, None
+        if installer is not None:
+            with suppress(ReplicationError):  # The storage reports its own failure.
+                await installer.abort()
+
+
+class SuspendedInstalls:
+    """The interrupted installs of one node, of which each group has at most one."""
+
+    def __init__(self, tasks: TaskOwner) -> None:
+        self._tasks = tasks
+        self._suspended: dict[GroupId, _Suspended] = {}
+
+    def add(self, group: Group, begin: InstallBegin, installer: LogInstaller) -> bool:
+        """Keep an installer whose last write has completed. Return False if it is of no use."""
+        if not installer.history_end or installer.end != begin.start or begin.snapshot_bytes:
+            return False
+        suspended = _Suspended(group, begin, installer)
+        name = f"keep a part of the history of group {group.group_id}"
+        suspended.task = self._tasks.start(self._keep(suspended), name)
+        if suspended.task is not None:
+            self._suspended[group.group_id] = suspended
+        return suspended.task is not None
+
+    async def take(self, group: Group, begin: InstallBegin) -> LogInstaller | None:
+        """Return the installer that this attempt continues, or else delete the group's staged part."""
+        if (suspended := self._suspended.get(group.group_id)) is None:
+            return None
+        installer = suspended.installer if suspended.is_continued_by(group, begin) else None
+        if installer and suspended.task:
+            suspended.installer = None
+            suspended.task.cancel()
+        else:
+            await end(suspended.task)
+            await suspended.delete()  # A task that is cancelled before its first step does nothing.
+        self._suspended.pop(group.group_id, None)
+        return installer
+
+    async def _keep(self, suspended: _Suspended) -> None:
+        group, log_end = suspended.group, suspended.group.log.end
+        try:
+            for _ in range(int(KEEP_S / CHECK_S)):
+                await asyncio.sleep(CHECK_S)
+                if group.failed is not None or group.log.end != log_end:
+                    break
+        finally:
+            await suspended.delete()
+            if self._suspended.get(group.group_id) is suspended:
+                del self._suspended[group.group_id]

@@ -16,6 +16,7 @@ from streamlog.queues.intake import Intake
 from streamlog.v1 import queue_service_pb2 as pb
 
 PROBLEMS_MAX: Final = 5
+STUCK_ATTEMPTS: Final = 3
 PERCENT_MAX: Final = 1_000_000
 """Producers choose the timestamps, so a message can be of any age."""
 
@@ -86,7 +87,23 @@ class Status:
                 f"receivers can find message sessions only among the oldest {queue.open.limit:,}"
                 f" messages, so the later ones ({status.unread:,}) wait until some of those are settled"
             )
+        if queue.postponed:
+            yield self._stuck_key()
         yield from self._intake.problems.values()
+
+    def _stuck_key(self) -> str:
+        """Name a message that keeps failing while so many wait behind it that some are postponed."""
+        held = self._queue.open
+        for id_ in (*held.by_phase[DELAYED], *held.by_phase[LEASED]):
+            message, attempts = held.messages[id_], held.delivery(id_).attempts
+            is_crowded = self._queue.postponed.start_of((message[:2], message.key_hash)) is not None
+            topic = self._view.topic_by_id(message.topic_id)
+            if attempts >= STUCK_ATTEMPTS and is_crowded and topic:
+                return (
+                    f"message {topic.name}/{message.partition}/{message.offset} has been delivered"
+                    f" {attempts:,} times, and many later messages of its key wait for it"
+                )
+        return ""
 
     def _why_no_hold(self) -> str:
         return lacking_on_topics(self._view, self._queue, Operation.ALTER_CONFIGS)

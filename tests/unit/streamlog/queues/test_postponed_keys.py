@@ -40,6 +40,18 @@ def test_other_keys_pass_a_stuck_key_whose_messages_then_come_in_order(world):
     assert (status.backlog, status.totals.acknowledged, status.totals.deleted) == (0, 51, 0)
 
 
+def test_a_message_that_keeps_failing_before_postponed_ones_is_a_problem(world):
+    message = block(world, backoff_ms=0, breaker_percent=-1)
+    for _ in range(2):
+        assert world.status().problems == []
+        world.settle("NACK", [message])
+        (message,) = world.receive()
+    (problem,) = world.status().problems
+    assert problem.startswith("message t/0/0 has been delivered 3 times")
+    world.settle("ACK", [message])
+    assert world.status().problems == []
+
+
 @pytest.mark.long
 def test_postponed_messages_survive_a_failover(make_world):
     world = make_world(nodes=3)

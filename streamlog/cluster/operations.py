@@ -121,12 +121,13 @@ class Operations:
         overrides: Mapping[str, str] | None = None,
         unset: Sequence[str] = (),
         validate_only: bool = False,
+        only_raise: bool = False,
         timeout_ms: float | None = None,
     ) -> Topic:
         """Change a topic's settings. Raises the errors of `create_topic`, and UNKNOWN_TOPIC."""
         check_topic_name(name)
         command = AlterTopic(
-            name, dict(overrides or {}), tuple(unset), validate_only, self._request_id()
+            name, dict(overrides or {}), tuple(unset), validate_only, self._request_id(), only_raise
         )
         return await self._change_topic(command, timeout_ms)
 

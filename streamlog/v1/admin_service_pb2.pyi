@@ -48,7 +48,7 @@ class CreateTopicResponse(_message.Message):
     def __init__(self, topic: _Optional[_Union[_log_service_pb2.TopicMetadata, _Mapping]] = ...) -> None: ...
 
 class AlterTopicRequest(_message.Message):
-    __slots__ = ("name", "set", "unset", "validate_only")
+    __slots__ = ("name", "set", "unset", "validate_only", "only_raise")
     class SetEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -60,11 +60,13 @@ class AlterTopicRequest(_message.Message):
     SET_FIELD_NUMBER: _ClassVar[int]
     UNSET_FIELD_NUMBER: _ClassVar[int]
     VALIDATE_ONLY_FIELD_NUMBER: _ClassVar[int]
+    ONLY_RAISE_FIELD_NUMBER: _ClassVar[int]
     name: str
     set: _containers.ScalarMap[str, str]
     unset: _containers.RepeatedScalarFieldContainer[str]
     validate_only: bool
-    def __init__(self, name: _Optional[str] = ..., set: _Optional[_Mapping[str, str]] = ..., unset: _Optional[_Iterable[str]] = ..., validate_only: bool = ...) -> None: ...
+    only_raise: bool
+    def __init__(self, name: _Optional[str] = ..., set: _Optional[_Mapping[str, str]] = ..., unset: _Optional[_Iterable[str]] = ..., validate_only: bool = ..., only_raise: bool = ...) -> None: ...
 
 class AlterTopicResponse(_message.Message):
     __slots__ = ("config",)

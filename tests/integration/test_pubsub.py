@@ -352,6 +352,22 @@ async def test_concurrent_changes_keep_the_longest_retention(
     assert await one.call("GetTopic", topic=one.topic) == pb.Topic(name=one.topic, **days(20))
 
 
+async def test_a_slow_subscription_does_not_lower_a_retention_that_was_just_raised(
+    one, two, monkeypatch
+):
+    set_retention = topics.set_retention
+
+    async def overtaken(*arguments, **options):
+        monkeypatch.setattr(topics, "set_retention", set_retention)
+        topic = {"name": two.topic, **days(20)}
+        await two.call("UpdateTopic", topic=topic, update_mask={"paths": [*days(20)]})
+        await set_retention(*arguments, **options)
+
+    monkeypatch.setattr(topics, "set_retention", overtaken)
+    await one.subscribe(**days(10))
+    assert await one.call("GetTopic", topic=one.topic) == pb.Topic(name=one.topic, **days(20))
+
+
 async def test_a_subscription_reports_no_longer_retention_than_its_topic_has(one, bootstrap):
     created = await one.subscribe(**days(1))
     assert created.message_retention_duration.seconds == 86_400

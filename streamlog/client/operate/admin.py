@@ -640,6 +640,7 @@ class Admin(
         config: Mapping[str, str | float | timedelta] | None = None,
         unset: Sequence[str] = (),
         validate_only: bool = False,
+        only_raise: bool = False,
     ) -> dict[str, str]:
         """Change the settings of a topic.
 
@@ -651,6 +652,8 @@ class Admin(
             config: The settings to change, by name. Durations may be timedeltas.
             unset: The names of settings to reset to their defaults.
             validate_only: If True, check the request but change nothing.
+            only_raise: If True, each setting in `config` keeps its value if that is higher or
+                unlimited. Concurrent calls then leave the highest value.
 
         Returns:
             All settings that differ from their defaults after the change.
@@ -665,6 +668,7 @@ class Admin(
                 set=settings(config),
                 unset=texts("unset", unset),
                 validate_only=validate_only,
+                only_raise=only_raise,
             ),
             pb.AlterTopicResponse,
             idempotent=validate_only,

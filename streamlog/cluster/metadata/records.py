@@ -64,6 +64,7 @@ class AlterTopic:
     unset: tuple[str, ...] = ()
     validate_only: bool = False
     request_id: int = 0
+    only_raise: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -101,8 +101,9 @@ def alter_topic(state: MetadataState, command: AlterTopic) -> Decision[Record]:
     topic = find_topic(state, command.name, command.request_id)
     if was_done(state, command.request_id):
         return Decision((), topic)
+    wanted = topic.config.raised_by(command.overrides) if command.only_raise else command.overrides
     overrides, config = changed_overrides(
-        topic.overrides, command.overrides, command.unset, state.cluster_version
+        topic.overrides, wanted, command.unset, state.cluster_version
     )
     altered = replace(topic, overrides=overrides, config=config)
     if command.validate_only or overrides == topic.overrides:

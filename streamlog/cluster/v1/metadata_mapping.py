@@ -163,6 +163,7 @@ def alter_topic_from_proto(message: pb.AlterTopic) -> AlterTopic:
         tuple(message.unset),
         message.validate_only,
         message.request_id,
+        message.only_raise,
     )
 
 
@@ -176,6 +177,7 @@ def alter_topic_to_proto(value: AlterTopic, message: pb.AlterTopic) -> None:
     message.unset.extend(value.unset)
     message.validate_only = value.validate_only
     message.request_id = value.request_id
+    message.only_raise = value.only_raise
 
 
 def assignment_from_proto(message: pb.Assignment) -> Assignment:

@@ -358,18 +358,20 @@ class CreateTopic(_message.Message):
     def __init__(self, name: _Optional[str] = ..., partition_count: _Optional[int] = ..., replication_factor: _Optional[int] = ..., overrides: _Optional[_Iterable[_Union[Override, _Mapping]]] = ..., request_id: _Optional[int] = ..., validate_only: bool = ..., avoided_node_ids: _Optional[_Iterable[int]] = ..., assignments: _Optional[_Iterable[_Union[Assignment, _Mapping]]] = ..., user: _Optional[str] = ...) -> None: ...
 
 class AlterTopic(_message.Message):
-    __slots__ = ("name", "set", "unset", "validate_only", "request_id")
+    __slots__ = ("name", "set", "unset", "validate_only", "request_id", "only_raise")
     NAME_FIELD_NUMBER: _ClassVar[int]
     SET_FIELD_NUMBER: _ClassVar[int]
     UNSET_FIELD_NUMBER: _ClassVar[int]
     VALIDATE_ONLY_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    ONLY_RAISE_FIELD_NUMBER: _ClassVar[int]
     name: str
     set: _containers.RepeatedCompositeFieldContainer[Override]
     unset: _containers.RepeatedScalarFieldContainer[str]
     validate_only: bool
     request_id: int
-    def __init__(self, name: _Optional[str] = ..., set: _Optional[_Iterable[_Union[Override, _Mapping]]] = ..., unset: _Optional[_Iterable[str]] = ..., validate_only: bool = ..., request_id: _Optional[int] = ...) -> None: ...
+    only_raise: bool
+    def __init__(self, name: _Optional[str] = ..., set: _Optional[_Iterable[_Union[Override, _Mapping]]] = ..., unset: _Optional[_Iterable[str]] = ..., validate_only: bool = ..., request_id: _Optional[int] = ..., only_raise: bool = ...) -> None: ...
 
 class AddPartitions(_message.Message):
     __slots__ = ("name", "partition_count", "validate_only", "avoided_node_ids", "request_id", "assignments", "user")

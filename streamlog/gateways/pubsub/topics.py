@@ -72,7 +72,7 @@ async def update(caller: Caller, request: Proto) -> Proto:
         if path != RETENTION:
             raise unsupported(f"Topic.{path}")
     wanted_ms = max(retention_ms(request.topic), RETENTION_MS_MIN)
-    return _topic(request.topic.name, await _keep_at_least(caller, name, wanted_ms))
+    return _topic(request.topic.name, await _keep_at_least(caller, name, wanted_ms, may_lower=True))
 
 
 async def list_(caller: Caller, request: Proto) -> Proto:
@@ -145,7 +145,7 @@ async def extend_retention(caller: Caller, name: str, wanted_ms: int) -> None:
     kept_ms = (await config_of(caller, name)).effective_retention_ms if wanted_ms else 0
     if 0 < kept_ms < wanted_ms:
         try:
-            await _keep_at_least(caller, name, wanted_ms)
+            await _keep_at_least(caller, name, wanted_ms, may_lower=False)
         except PermissionDenied as error:
             raise Refusal(
                 StatusCode.PERMISSION_DENIED,
@@ -154,14 +154,15 @@ async def extend_retention(caller: Caller, name: str, wanted_ms: int) -> None:
             ) from None
 
 
-async def _keep_at_least(caller: Caller, name: str, wanted_ms: int) -> int:
+async def _keep_at_least(caller: Caller, name: str, wanted_ms: int, *, may_lower: bool) -> int:
     """Set the retention to `wanted_ms` or to the longest of a subscription, and return it.
 
     A write may replace that of another gateway, so the subscriptions are read again after each one.
     """
     kept_ms = 0
     while (needed_ms := max(wanted_ms, await _longest_retention_ms(caller, name))) > kept_ms:
-        await set_retention(caller, name, kept_ms := needed_ms)
+        await set_retention(caller, name, needed_ms, only_raise=bool(kept_ms) or not may_lower)
+        kept_ms = needed_ms
     return kept_ms
 
 
@@ -175,9 +176,11 @@ async def _longest_retention_ms(caller: Caller, name: str) -> int:
     return longest_ms
 
 
-async def set_retention(caller: Caller, name: str, kept_ms: int) -> None:
+async def set_retention(caller: Caller, name: str, kept_ms: int, *, only_raise: bool) -> None:
     """Change the retention of the topic with this name in the cluster."""
-    await caller.admin.alter_topic(name, config={"retention.ms": kept_ms})
+    config = {"retention.ms": kept_ms}
+    stored = await caller.admin.alter_topic(name, config=config, only_raise=only_raise)
+    kept_ms = TopicConfig.from_stored(stored).retention_ms
     await wait_for_topic(caller.admin, name, {"retention.ms": str(kept_ms)})
 
 

@@ -272,6 +272,17 @@ class TopicConfig:
             if (value := getattr(self, field_of(key))) != each.default
         }
 
+    def raised_by(self, overrides: Mapping[str, str]) -> dict[str, str]:
+        """Return those overrides that are above the present values. Raises StreamlogError."""
+        raised: dict[str, str] = {}
+        for key, wanted in parse_settings(overrides, TOPIC_SETTINGS, "a topic").items():
+            if not isinstance(kind := TOPIC_SETTINGS[key], IntegerSetting):
+                raise refusal(key, overrides[key], "only whole numbers can be raised")
+            present = getattr(self, field_of(key))
+            if present != kind.unlimited and (wanted == kind.unlimited or wanted > present):
+                raised[key] = overrides[key]
+        return raised
+
     def value_text(self, key: str) -> str:
         """Return the effective value of a known key as text."""
         return TOPIC_SETTINGS[key].format(getattr(self, field_of(key)))

@@ -54,6 +54,7 @@ class TopicService:
             request.name,
             overrides=dict(request.set),
             unset=list(request.unset),
+            only_raise=request.only_raise,
             validate_only=request.validate_only,
         )
         return pb.AlterTopicResponse(config=topic.config.overrides())

@@ -301,3 +301,12 @@ def test_a_listener_on_all_interfaces_needs_an_advertised_address() -> None:
     with pytest.raises(StreamlogError, match="advertised address that clients can reach"):
         NodeConfig.from_text(values)
     assert NodeConfig.from_text(values | {"listeners": "x=grpc@0.0.0.0:1/broker-1:1"}).listeners
+
+
+def test_only_higher_values_raise_a_setting() -> None:
+    config = TopicConfig(retention_ms=5_000, segment_ms=5_000)
+    wanted = {"retention.ms": "-1", "segment.ms": "4s", "retention.bytes": "1GiB"}
+    assert config.raised_by(wanted) == {"retention.ms": "-1"}
+    assert config.raised_by({"segment.ms": "6s"}) == {"segment.ms": "6s"}
+    with pytest.raises(StreamlogError, match=r"cleanup\.policy.*only whole numbers"):
+        config.raised_by({"cleanup.policy": "compact"})

@@ -79,6 +79,12 @@ class Destinations:
         self._log_limit = LogLimit(lambda: clock.monotonic_ms() / 1_000)
         mirror.watchers.append(self._follow)
 
+    @property
+    def has_unconfirmed(self) -> bool:
+        """Whether any message or settlement of this node's clients may not be committed yet."""
+        is_sending = bool(self.unstored.used or self._uplink.operations)
+        return is_sending or any(each.has_unconfirmed for each in self._links.values())
+
     def link(self, queue: Queue) -> Link:
         """Return the link to a queue. Use it before the next `await`, or it may be discarded."""
         if (link := self._links.get(queue[:3])) is None or link.failure:

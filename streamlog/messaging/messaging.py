@@ -16,8 +16,9 @@ from streamlog.model.messaging.names import check_name
 from streamlog.partitions.leader_calls import unavailable
 
 TIDY_MS: Final = 5_000
-STOP_S: Final = 2.0
-"""How long a stopping node waits for the messages that it has accepted to be stored."""
+STOP_MS: Final = 2_000
+"""How long a stopping node waits until the messages and settlements of its clients are committed."""
+STOP_POLL_MS: Final = 10
 MOVE_MS: Final = 2_000
 """How long a stopping node serves the clients that it has warned, unless they leave earlier."""
 MOVE_POLL_MS: Final = 50
@@ -54,9 +55,10 @@ class Messaging:
         """End the sessions and the hosts, and leave the catalog."""
         for session in list(self.sessions.values()):
             session.end(unavailable(STOPPING))
-        await self.core.destinations.changes.until(
-            lambda: not self.core.destinations.unstored.used, STOP_S
-        )
+        for _ in range(STOP_MS // STOP_POLL_MS):
+            if not self.core.destinations.has_unconfirmed:
+                break
+            await asyncio.sleep(STOP_POLL_MS / 1_000)
         await self.core.tasks.stop()
         await self.core.mirror.leave()
         await self.core.hosts.stop()

@@ -1,5 +1,7 @@
 """A queue whose leader moves resumes as soon as every node has reported the messages that it holds."""
 
+import pytest
+
 from streamlog.coordinators.internal_topic import partition_of
 from streamlog.model.cluster_version import QUEUE_RECIPIENTS
 from streamlog.model.internal_topics import QUEUES
@@ -107,3 +109,18 @@ def test_an_older_cluster_lists_no_recipients_and_keeps_the_order(three, monkeyp
     client.settle(held)
     assert client.take(2) == []
     assert bodies(client.take(2)) == numbered(2, 4)
+
+
+@pytest.mark.parametrize("is_host", [True, False])
+def test_a_node_that_stops_gracefully_passes_on_its_last_acknowledgements(three, is_host):
+    three.connect().queue()
+    host = three.host_of("q")
+    stopping = host if is_host else host % 3 + 1
+    client, survivor = three.connect(stopping), three.connect(stopping % 3 + 1)
+    client.publish(b"a", b"b")
+    client.consume()
+    held = client.take()
+    client.settle(held[:1])
+    three.cluster.stop(three.node(stopping))
+    survivor.consume()
+    assert bodies(survivor.take(1)) == [b"b"]

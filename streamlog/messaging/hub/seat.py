@@ -172,10 +172,11 @@ class Seat:
             self.hub and (catalog := self.hub.catalog).full_nodes and (topic := self._topic.known)
         ):
             return 0
-        nodes = topic.partitions[0].node_ids
-        if 2 * sum(map(catalog.has_room, nodes)) > len(nodes):
+        nodes = topic.partitions[0].node_ids  # This node has room, whatever it has last reported.
+        others = [each for each in nodes if each != self._mirror.caller.node]
+        if 2 * (1 + sum(map(catalog.has_room, others))) > len(nodes):
             return 0
-        return next((each for each in nodes if each in catalog.full_nodes), 0)
+        return next((each for each in others if each in catalog.full_nodes), 0)
 
     def check_sender(self, session: Session, key: str) -> None:
         check_owner_key(self._view, session.vhost, session.user, session.roles, key)

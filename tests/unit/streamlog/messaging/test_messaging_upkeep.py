@@ -63,6 +63,13 @@ def test_the_messages_of_sessions_leave_the_reserve_of_a_full_disk_alone(world):
     assert (sender.publish(b"again"), device.drain()) == (["OK"], [b"again"])
 
 
+def test_the_hub_accepts_messages_as_soon_as_its_own_disk_has_room(world):
+    device = Device(world)
+    device.subscribe()
+    world.parts(1).messaging.core.seat.hub.catalog.full_nodes.add(1)  # The next report corrects it.
+    assert device.publish(b"m") == ["OK"]
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("second", ["full", "dead"])
 def test_messages_are_refused_when_they_would_need_the_reserve_of_a_follower(three, second):

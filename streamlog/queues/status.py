@@ -100,8 +100,10 @@ class Status:
             topic = self._view.topic_by_id(message.topic_id)
             if attempts >= STUCK_ATTEMPTS and is_crowded and topic:
                 return (
-                    f"message {topic.name}/{message.partition}/{message.offset} has been delivered"
-                    f" {attempts:,} times, and many later messages of its key wait for it"
+                    f"the message at offset {message.offset} in partition {message.partition} of"
+                    f" topic {topic.name} has been delivered {attempts:,} times, and many later"
+                    " messages of its key wait for it; correct the workers, or lower max.deliveries"
+                    " so that it becomes a dead letter"
                 )
         return ""
 

@@ -47,7 +47,7 @@ def test_a_message_that_keeps_failing_before_postponed_ones_is_a_problem(world):
         world.settle("NACK", [message])
         (message,) = world.receive()
     (problem,) = world.status().problems
-    assert problem.startswith("message t/0/0 has been delivered 3 times")
+    assert "offset 0 in partition 0 of topic t has been delivered 3 times" in problem
     world.settle("ACK", [message])
     assert world.status().problems == []
 

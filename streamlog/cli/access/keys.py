@@ -79,7 +79,7 @@ def create(
     )
     if shared_access and not dry_run:
         login = f"SharedAccessKeyName={key.key_id};SharedAccessKey=TOKEN"
-        typer.echo(f"Service Bus clients connect with Endpoint=sb://HOST;{login}", err=True)
+        typer.echo(f"Service Bus clients connect with Endpoint=sb://HOST:PORT;{login}", err=True)
 
 
 async def list_keys(

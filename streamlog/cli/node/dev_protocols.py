@@ -71,4 +71,5 @@ def listener_lines(cluster: LocalCluster, target: str) -> Iterator[str]:
             if cluster.secure:  # With TLS, that SDK ignores the port in a connection string.
                 endpoint = f"custom_endpoint_address={addresses[1]!r}"
                 yield f"  in Python, also pass {endpoint}, transport_type=TransportType.Amqp"
+                yield "  for a SharedAccessKey, run: streamlog key create USER --shared-access"
             yield f"  create entities with: streamlog servicebus apply Config.json {target}"

@@ -45,7 +45,7 @@ async def restart_check(
     say(
         "\n  ".join([f"{nodes} must not stop now:", *found])
         if found
-        else f"{nodes} may stop: all that it holds keeps a majority",
+        else f"{nodes} may stop: every partition with a replica there keeps a majority",
         {**nodes.fields, "may_stop": not found, "risks": found},
         output,
     )

@@ -21,6 +21,8 @@ from replication.ports import CallFailed
 
 UNAVAILABLE: Final = (3, 0x88, 0x89, 0x8B, 0x8E)
 """The reason codes for a server that is unavailable, busy or stopping, and for a takeover."""
+QUOTA_EXCEEDED: Final = 0x97
+"""The hub refuses messages with this code while its disks are full."""
 
 
 @dataclass(slots=True)
@@ -209,6 +211,10 @@ class Connection:
         second = packets.PUBREC if message.acknowledged == inf else packets.PUBCOMP
         expected = packets.PUBACK if message.qos == 1 else second
         self._require(kind == expected, f"unexpected packet {kind}")
+        may_be_full = "full disk" in self._load.stage.options.faults
+        if code == QUOTA_EXCEEDED and may_be_full and message.acknowledged == inf:
+            del self.state.outgoing[packet_id]  # Nothing is promised for a refused message.
+            return
         if kind != packets.PUBCOMP or message.acknowledged > self.visit.began:
             self._require(code < packets.FIRST_ERROR, f"refused with code {code}")
         message.acknowledged = min(message.acknowledged, moment)

@@ -13,6 +13,7 @@ covers (ADR 54).
 - `queue` runs the rounds of one queue, `commits` commits them, and `workers` answers its workers.
 - `consumer` serves a Consume stream, and `receivers` keeps the line of waiting streams and calls.
 - `local_worker` lets the messaging core work on a queue at its coordinator.
+- `recipients` lists the nodes to which that worker passes messages.
 - `deliveries` adds the records to leases, and `receipts` encodes the names of leases.
 - `inheritance` accounts for the leases that the former coordinator did not commit.
 - `core` holds the replicated state and the dispatcher, without I/O.

@@ -68,7 +68,7 @@ class LocalWorker(Receiver):
     @property
     def may_have_inherited(self) -> bool:
         """Whether a former coordinator may have leased messages that are not settled."""
-        return self._workers.inheritance.is_open or bool(self._queue.open.counts[LEASED])
+        return self._workers.may_have_inherited
 
     @property
     def ready(self) -> int:

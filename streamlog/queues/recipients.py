@@ -14,7 +14,6 @@ from typing import Final
 
 from streamlog.queues.core.dispatcher import Dispatcher
 from streamlog.queues.core.reservation import LOCAL_ID
-from streamlog.queues.core.state import LEASED
 from streamlog.queues.intake import Intake
 from streamlog.queues.workers import Workers
 
@@ -35,7 +34,7 @@ class Recipients:
         """The revision that lists the newest link."""
         self._awaited: set[int] = set()
         self._timer: asyncio.TimerHandle | None = None
-        if workers.inheritance.is_open or queue.open.counts[LEASED]:
+        if workers.may_have_inherited:
             is_listed = queue.head.HasField("recipients")
             self._awaited = set(queue.head.recipients.members) if is_listed else {_UNKNOWN}
             wait_s = GRACE_MS / 1_000 if self._awaited else 0

@@ -25,7 +25,7 @@ from streamlog.queues.core.definition import (
 from streamlog.queues.core.dispatcher import Dispatcher, Lease, Now
 from streamlog.queues.core.open_messages import Only
 from streamlog.queues.core.reservation import CONSUMERS_MAX
-from streamlog.queues.core.state import READY
+from streamlog.queues.core.state import LEASED, READY
 from streamlog.queues.deliveries import UNREADABLE_MS, Deliveries, one_by_one
 from streamlog.queues.inheritance import Inheritance
 from streamlog.queues.intake import CATCH_UP_S, Intake
@@ -83,6 +83,11 @@ class Workers:
     def topics(self) -> list[str]:
         """The names of the topics that a worker must be allowed to read."""
         return self._queue.topics
+
+    @property
+    def may_have_inherited(self) -> bool:
+        """Whether a former coordinator may have leased messages that are not settled."""
+        return self.inheritance.is_open or bool(self._queue.open.counts[LEASED])
 
     @contextmanager
     def attached(self, receiver: Receiver, user: str, wake: Callable[[], None]) -> Iterator[None]:

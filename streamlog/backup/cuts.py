@@ -1,14 +1,14 @@
 """Takes a *cut*: the ends of all partitions and the states of all coordinators, which fit together.
 
-1. Stored queues stop trimming their topics. Queues and scheduled messages are pinned.
+1. Stored queues stop trimming their topics. Scheduled messages are pinned.
 2. The transaction coordinators pause their commits, and finish the commits that they had decided.
-3. The consumer groups are pinned, and then the partitions with transactions give their bounds.
+3. Consumer groups and queues are pinned, and then the partitions with transactions give their bounds.
 4. The coordinators continue, and confirm that their pause was unbroken.
 5. The other partitions give their bounds.
 6. The schemas, the erasures and the messaging catalog are pinned.
 
 Invariants:
-- Each transaction is committed in all its partitions and groups, or in none.
+- Each transaction is committed in all its partitions, groups and queues, or in none.
 - No group or queue has got beyond the end of a partition, and a message that has left a schedule or a
   queue for a topic is in that topic.
 - The schema of every record is in the cut, unless it was deleted.
@@ -103,8 +103,8 @@ class Cuts:
         before = await self._cluster.operations.current_metadata()
         if request.hold_id:
             await self.hold(pb.HoldQueuesRequest(hold_id=request.hold_id))
-        await pin(before, QUEUES, SCHEDULES)
-        pin_groups = partial(pin, before, CONSUMER_OFFSETS)
+        await pin(before, SCHEDULES)
+        pin_groups = partial(pin, before, CONSUMER_OFFSETS, QUEUES)
         bounds = await self._between_commits(cut.cut_id, before, request.excluded, pin_groups)
 
         metadata = await self._cluster.operations.current_metadata()
@@ -156,7 +156,7 @@ class Cuts:
         excluded: Sequence[str],
         pin_groups: Callable[[], Awaitable[None]],
     ) -> _Bounds:
-        """Pin the groups, and return the bounds of the partitions that have had transactions."""
+        """Pin the groups and queues, and return the bounds of the partitions that have had transactions."""
         coordinators = _partitions(metadata.topics_by_name.get(TRANSACTIONS))
         if not coordinators or not (included := await _included(metadata, excluded)):
             await pin_groups()
@@ -167,7 +167,8 @@ class Cuts:
             await _ask_all(coordinators, lambda to: self._calls.call(to, step, request, Done))
 
         # While a leader is missing, the cut fails here, and delays no commit.
-        groups = _partitions(metadata.topics_by_name.get(CONSUMER_OFFSETS))
+        pinned = map(metadata.topics_by_name.get, (CONSUMER_OFFSETS, QUEUES))
+        groups = [each for topic in pinned for each in _partitions(topic)]
         probed = await self._bounds(metadata, [*included, *groups], is_probe=True)
         await tell(_DRAIN)
         try:

@@ -9,7 +9,7 @@ its queues, and over another link to the node of a consumer.
 - `definitions` declares and deletes things, and `guard` applies permissions, quotas and the audit.
 - `endpoints` declares queues and subscriptions for the protocols that have no declarations.
 - `catalog` replicates the definitions to every node, and routes messages.
-- `bundle` stores the messages of a transaction together.
+- `transactions` stores the messages and the acknowledgements of a commit together (ADR 74).
 - `outlets` stores routed messages in batches. `destinations` has the outlets of one node.
 - `link` is the outlet of a queue, and also carries deliveries. `wires` carries links between nodes.
 - `hosts` runs the queues, and `forwarding` publishes the messages that leave them.

@@ -253,6 +253,13 @@ class Channel:
         """Return the numbers of the unsettled deliveries up to and including this one."""
         return list(takewhile(last.__ge__, self.unsettled))
 
+    def receipts_of(self, numbers: Iterable[int]) -> dict[Link, list[bytes]]:
+        """Return the receipts of those of these deliveries that are unsettled."""
+        receipts: dict[Link, list[bytes]] = {}
+        for receipt, origin in filter(None, map(self.unsettled.get, numbers)):
+            receipts.setdefault(origin.link, []).append(receipt)
+        return receipts
+
     def settle(self, numbers: Iterable[int], outcome: Outcome) -> None:
         """Settle deliveries, whose numbers must be in `unsettled`. One call for many is cheaper."""
         was_limited = self.room < WINDOW_MESSAGES
@@ -282,10 +289,7 @@ class Channel:
 
     def accepts_returns(self, link: Link) -> bool:
         """Return whether a queue has the outcome "returned". Any other takes it for "requeued"."""
-        if not link.options.retry_type:
-            return False
-        assert self._core.view.state is not None
-        return self._core.view.state.cluster_version >= DELAYED_RETRIES
+        return bool(link.options.retry_type) and self._core.has_version(DELAYED_RETRIES)
 
     async def flush(self) -> None:
         """Wait until all messages so far are stored, and all settlements are committed."""

@@ -19,10 +19,12 @@ from streamlog.messaging.forwarding import Forwarder
 from streamlog.messaging.hosts.fences import Fences
 from streamlog.messaging.hosts.hosts import Hosts, Switchboard
 from streamlog.messaging.hosts.storage import Storage
+from streamlog.messaging.hub.participant import HubParticipant
 from streamlog.messaging.hub.seat import Seat
 from streamlog.messaging.hub.uplink import Uplink
 from streamlog.messaging.live.relay import Relay
 from streamlog.messaging.streams.writers import Writers
+from streamlog.messaging.transactions.producers import Producers
 from streamlog.messaging.wires import Wires
 from streamlog.model.cluster_version import MESSAGING
 from streamlog.model.settings.live import LiveSettings
@@ -30,6 +32,9 @@ from streamlog.model.shares import Shares
 from streamlog.partitions.data_plane import DataPlane
 from streamlog.queues.queues import Queues
 from streamlog.storage.disk_space import DiskSpace
+from streamlog.transactions.acknowledgements import Acknowledgements
+from streamlog.transactions.own import OwnTransactions
+from streamlog.transactions.transactions import Transactions
 
 CONSUMERS_MAX: Final = 100_000
 """The most consumers of one node. Their users divide this limit."""
@@ -48,6 +53,7 @@ class Core:
         codec: EntryCodec,
         data: DataPlane,
         queues: Queues,
+        transactions: Transactions,
         access: Access,
         space: DiskSpace,
     ) -> None:
@@ -78,6 +84,10 @@ class Core:
         self.seat = Seat(
             cluster, self.replicas, calls, mirror, self.destinations, clock, ports.worker, space
         )
+        own = OwnTransactions(cluster.view, calls, transactions, queues.topic_access, clock)
+        self.acknowledgements = Acknowledgements(cluster.view, calls, queues.coordinators, own)
+        self.producers, self.end_lost_transactions = Producers(node_id, own), own.end_lost
+        HubParticipant(self.seat, calls, own)
         forwarder = Forwarder(cluster.view, mirror, self.destinations, clock)
         fences = Fences(mirror, cluster.view, random)
         self.hosts: Hosts = Hosts(mirror, storage, forwarder, clock, fences)
@@ -93,6 +103,10 @@ class Core:
         """Return the current catalog, which is created on first use. Raises StreamlogError."""
         self.require_version("exchanges and their queues", MESSAGING)
         return await self.mirror.current()
+
+    def has_version(self, version: int) -> bool:
+        """Return whether the cluster has at least this version."""
+        return self.view.state is not None and self.view.state.cluster_version >= version
 
     def require_version(self, what: str, needed: int) -> None:
         """Raise UNSUPPORTED_VERSION unless the cluster has the version that these things need."""

@@ -23,6 +23,7 @@ from streamlog.model.messaging.entries import Queue
 from streamlog.partitions.leader_calls import unavailable
 from streamlog.queues.receipts import message_of
 from streamlog.serving.error_mapping import from_proto
+from streamlog.transactions.v1.transactions_pb2 import Writer
 
 CALLS_MAX: Final = 10_000
 Outcome = Literal["acknowledged", "requeued", "returned", "rejected", "unseen"]
@@ -105,7 +106,7 @@ class Link(Outlet):
 
     # Calls.
 
-    async def call(self, timeout_s: float = OPERATION_S, **action: Any) -> pb.CarryResponse:
+    async def call(self, timeout_s: float | None = OPERATION_S, **action: Any) -> pb.CarryResponse:
         """Make a request that follows all earlier settlements. Raises StreamlogError."""
         self._callers += 1
         try:
@@ -118,6 +119,15 @@ class Link(Outlet):
         while (await self.call(consume=subscriber.told)).link != self._id:
             pass  # The link broke just after the answer.
         self.subscribers[subscriber.told.id] = subscriber
+
+    async def store_in(self, writer: Writer, sequence: int, records: Sequence[bytes]) -> int:
+        """Add a batch to a transaction, and return the queue's length. Raises StreamlogError."""
+        batch = pb.Publish(transactional_id=writer.transactional_id, records=records)
+        batch.producer_id, batch.epoch = writer.producer.producer_id, writer.producer.epoch
+        batch.sequence = sequence
+        if (response := await self.call(None, publish=batch)).HasField("refusal"):
+            raise from_proto(response.refusal)
+        return max(response.length, sequence + len(records))
 
     async def store_once(self, records: list[bytes], stamp: Stamp) -> Refusals:
         if self.options.overflow != "drop-head":

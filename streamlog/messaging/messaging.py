@@ -108,6 +108,7 @@ class Messaging:
             channel.check_timeouts(now_ms)
         self.core.destinations.discard_idle()
         self.core.relay.check_contact()
+        await self.core.end_lost_transactions()
 
     def _follow(self, old: Entry | None, new: Entry | None) -> None:
         """End the sessions that have lost their ground, and the queues that have lost their session."""

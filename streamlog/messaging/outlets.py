@@ -9,11 +9,13 @@ from __future__ import annotations
 
 import asyncio
 from abc import ABC, abstractmethod
-from collections import deque
-from collections.abc import Callable, Coroutine, Mapping, Sequence
+from collections import Counter, deque
+from collections.abc import Callable, Coroutine, Mapping, Sequence, Sized
 from contextlib import suppress
+from copy import deepcopy
 from functools import partial
-from typing import Any, Final, NamedTuple
+from itertools import pairwise
+from typing import Any, Final, NamedTuple, TypeVar
 
 from replication.ports import Clock, Random
 from replication.tasks import TaskOwner
@@ -28,9 +30,10 @@ from streamlog.partitions.append import Appender
 from streamlog.partitions.keys import missing_key
 from streamlog.queues.queues import Queues
 from streamlog.queues.topics import require_topics
-from streamlog.queues.v1.queues_pb2 import Outbox
+from streamlog.queues.v1.leader_service_pb2 import AppendRequest
 from streamlog.serving.budget import ByteBudget
 from streamlog.storage.validation import SEQUENCE_MAX
+from streamlog.transactions.v1.transactions_pb2 import Writer
 from streamlog.v1.record_pb2 import Record
 from streamlog.v1.schedule_service_pb2 import DueTime, ScheduleRequest
 
@@ -46,12 +49,35 @@ Refusals = Mapping[int, StreamlogError]
 """The reason for each record that was not stored, by its index."""
 Stamp = tuple[int, ...]
 """A producer id, an epoch and a topic's partition count, which together fix where a batch goes."""
+SizedT = TypeVar("SizedT", bound=Sized)
 _PASSING: Final = (Reason.UNKNOWN_TOPIC, Reason.RESTORE_IN_PROGRESS, Reason.SCHEDULE_FULL)
 
 
 def may_pass(refusal: StreamlogError) -> bool:
     """Return whether a destination may take a message later that it has refused now."""
     return bool(refusal.retry_after_ms) or refusal.reason in _PASSING
+
+
+def batches_of(records: Sequence[SizedT]) -> list[tuple[int, Sequence[SizedT]]]:
+    """Divide records into batches, and return each with the index of its first record."""
+    starts, room = list[int](), 0
+    for index, each in enumerate(records):
+        if room <= 0 or index - starts[-1] == BATCH_RECORDS:
+            starts.append(index)
+            room = BATCH_BYTES
+        room -= len(each)
+    return [(first, records[first:end]) for first, end in pairwise([*starts, len(records)])]
+
+
+def append_request(writer: Writer, sequence: int, records: Sequence[Record]) -> AppendRequest:
+    """Return the request that adds a batch to a transaction."""
+    return AppendRequest(
+        transactional_id=writer.transactional_id,
+        producer_id=writer.producer.producer_id,
+        epoch=writer.producer.epoch,
+        sequence=sequence,
+        records={"records": records},
+    )
 
 
 class Whole(list[bytes]):
@@ -213,19 +239,58 @@ class TopicOutlet(Outlet):
                 await retrying(self._epochs.cluster.operations.current_metadata, None)
             ).topics.get(topic.topic_id, topic)
             count = min(count, len(topic.partitions))
-        parsed, config = list(map(Record.FromString, records)), topic.config
+        parsed = list(map(Record.FromString, records))
+        self._batches += 1
+        by_partition, refusals = await self._sorted(topic, parsed, count, epoch if stamp else 0)
+
+        async def append(number: int) -> None:
+            batch = {"records": [parsed[index] for index in by_partition[number]]}
+            try:
+                request = AppendRequest(producer_id=producer_id, epoch=epoch, records=batch)
+                await self._append(topic, number, request)
+            except StreamlogError as error:
+                refusals.update(dict.fromkeys(by_partition[number], error))
+
+        await asyncio.gather(*map(append, by_partition))
+        return refusals
+
+    async def store_in(self, writer: Writer, records: Sequence[bytes]) -> None:
+        """Add records to a transaction. Raises the first refusal."""
+        topic, sent = await self._topic(), Counter[int]()
+        for _, batch in batches_of(records):
+            parsed, turn = list(map(Record.FromString, batch)), writer.producer.epoch + 1
+            by_partition, refusals = await self._sorted(topic, parsed, len(topic.partitions), turn)
+            if refusals:
+                raise refusals[min(refusals)]
+            appends = [
+                self._append(
+                    topic, n, append_request(writer, sent[n], [parsed[i] for i in indexes])
+                )
+                for n, indexes in by_partition.items()
+            ]
+            sent.update({number: len(indexes) for number, indexes in by_partition.items()})
+            for failure in filter(None, await asyncio.gather(*appends, return_exceptions=True)):
+                raise failure
+
+    async def _sorted(
+        self, topic: Topic, records: list[Record], partition_count: int, turn: int
+    ) -> tuple[dict[int, list[int]], dict[int, StreamlogError]]:
+        """Return the indexes of each partition's records, and the refusals of the others.
+
+        `turn` chooses the partition of the records without a key, unless it is 0.
+        """
 
         async def validate() -> dict[int, StreamlogError]:
-            found = await self._appender.schemas.refusals(topic, parsed, "the message")
+            found = await self._appender.schemas.refusals(topic, records, "the message")
             for error in filter(is_temporary, found.values()):
                 raise error
             return found
 
+        config, by_partition = topic.config, dict[int, list[int]]()
         refusals = await retrying(validate, None) if config.validates_schemas else {}
-        by_partition: dict[int, list[int]] = {}
-        self._batches, now_ms = self._batches + 1, self._clock.wall_ms()
-        for index, record in enumerate(parsed):
-            if (size := len(records[index])) > config.max_batch_bytes:
+        now_ms = self._clock.wall_ms()
+        for index, record in enumerate(records):
+            if (size := record.ByteSize()) > config.max_batch_bytes:
                 why = (
                     f"the message has {size:,} bytes, which exceeds max.batch.bytes of {topic.name}"
                 )
@@ -234,30 +299,17 @@ class TopicOutlet(Outlet):
                 refusals[index] = missing_key(topic.name, "a message without a routing key")
             elif index not in refusals:
                 record.timestamp_delta_ms = now_ms
-                choice = (
-                    default_partitioner(record.key)
-                    if record.key
-                    else stamp[1]
-                    if stamp
-                    else self._batches
-                )
-                by_partition.setdefault(choice % count, []).append(index)
+                choice = default_partitioner(record.key) if record.key else turn or self._batches
+                by_partition.setdefault(choice % partition_count, []).append(index)
+        return by_partition, refusals
 
-        async def append(number: int) -> None:
-            to = Outbox(
-                topic_id=topic.topic_id, partition=number, producer_id=producer_id, epoch=epoch
-            )
-            try:
-                if self._access.is_deleted(topic.topic_id):
-                    raise StreamlogError(Reason.UNKNOWN_TOPIC, f"topic {topic.name} was deleted")
-                await self._access.append(to, [parsed[index] for index in by_partition[number]])
-            except StreamlogError as error:
-                if is_temporary(error):
-                    raise
-                refusals.update(dict.fromkeys(by_partition[number], error))
+    async def _append(self, topic: Topic, number: int, request: AppendRequest) -> None:
+        async def attempt() -> None:
+            if self._access.is_deleted(topic.topic_id):
+                raise StreamlogError(Reason.UNKNOWN_TOPIC, f"topic {topic.name} was deleted")
+            await self._access.send((topic.topic_id, number), deepcopy(request))
 
-        await asyncio.gather(*(retrying(partial(append, each), None) for each in by_partition))
-        return refusals
+        await retrying(attempt, None)
 
 
 class DelayOutlet(Outlet):

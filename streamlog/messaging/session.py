@@ -19,7 +19,6 @@ from typing import Final, Protocol
 
 from replication.ports import Call
 from streamlog.messaging.browsing import browse
-from streamlog.messaging.bundle import Bundle
 from streamlog.messaging.channel import Channel, Got
 from streamlog.messaging.core import Core
 from streamlog.messaging.definitions import Definitions, QueueCounts
@@ -44,6 +43,8 @@ from streamlog.messaging.streams.reading import STREAMS_MAX, Cursor, Reading
 from streamlog.messaging.streams.stream import Stream, Trim
 from streamlog.messaging.streams.streams import Streams
 from streamlog.messaging.subscription import Listener, Position, Subscription
+from streamlog.messaging.transactions.bundle import Bundle
+from streamlog.messaging.transactions.parts import PartlyStored
 from streamlog.messaging.v1.catalog_pb2 import ACTION_DELETE
 from streamlog.messaging.v1.links_pb2 import Browsed
 from streamlog.model.cluster_version import DEVICES, STREAMS
@@ -61,7 +62,7 @@ __all__ += [
     "FIRST_ID", "LAST_ID", "STREAMS_MAX", "Cursor", "Entry", "EntryId", "Reading", "Stream", "Trim",
 ]  # fmt: skip
 __all__ += ["Claim", "Group", "GroupReading", "NoGroup", "groups_of"]
-__all__ += ["HeldSession", "list_sessions"]
+__all__ += ["HeldSession", "PartlyStored", "list_sessions"]
 
 STOPPING: Final = "the node is stopping"
 CLOSED_BY_OPERATOR: Final = "closed by an operator"

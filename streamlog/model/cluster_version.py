@@ -32,6 +32,7 @@ previous release.
 | 17 | postponed messages in queues that are ordered per key (ADR 36) |
 | 17 | cleaning orders that repeat the position of the last erasure, for tables |
 | 17 | the list of the nodes that hold a stored queue's messages (ADR 66) |
+| 18 | queues and the hub as parts of transactions (ADR 74) |
 
 A new cluster starts with the newest version that its first node supports.
 """
@@ -67,7 +68,8 @@ MQTT_PREFIXES: Final = 17
 POSTPONED_KEYS: Final = 17
 LAST_ERASURE: Final = 17
 QUEUE_RECIPIENTS: Final = 17
-NEWEST: Final = 17
+QUEUE_TRANSACTIONS: Final = 18
+NEWEST: Final = 18
 """The newest version that this release supports. New features check
 `MetadataState.cluster_version`.
 """

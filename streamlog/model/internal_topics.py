@@ -25,6 +25,8 @@ SCHEMAS: Final = "__schemas"
 """The topic that holds the log of the schema registry."""
 TRANSACTIONS: Final = "__transactions"
 """The topic that holds the logs of the transactions' coordinators."""
+OWN_TRANSACTIONS: Final = f"{MESSAGING}."
+"""The prefix of the transactional ids under which nodes commit for the clients of message brokers."""
 
 
 def is_internal(name: str) -> bool:

@@ -202,10 +202,9 @@ class NodeParts:
         )
         data = DataPlane(settings, ports, clock, cluster, raft, counters, resources.ordered, remote)
         queues = Queues(settings, ports, clock, cluster, raft, codec, data)
-        messaging = Messaging(
-            Core(settings, ports, clock, cluster, raft, codec, data, queues, access, store.space)
-        )
         transactions = Transactions(settings, cluster, raft, codec, clock, data, consumer_groups)
+        below = cluster, raft, codec, data, queues, transactions
+        messaging = Messaging(Core(settings, ports, clock, *below, access, store.space))
         registry = Registry(settings, cluster, raft, codec, clock, ports.worker)
         erasures = ErasureList(settings, cluster, raft, codec, clock)
         native = NativeApi(

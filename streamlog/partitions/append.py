@@ -232,17 +232,23 @@ class Appender:
         return pending
 
     async def append_records(
-        self, partition: Partition, records: RecordSet, producer_id: int, epoch: int
+        self,
+        partition: Partition,
+        records: RecordSet,
+        producer_id: int,
+        epoch: int,
+        sequence: int | None = None,
     ) -> None:
         """Store records that the cluster itself writes, and wait for their commit.
 
         The records were accepted once already, so the topic's limits on size and timestamps do not
         apply, and they need no key. `timestamp_delta_ms` of each record is its time since 1970.
+        With a `sequence`, they belong to the transaction that the producer has open in the partition.
 
         Raises as `append` does, and also the errors that a producer would get as its result.
         """
         config = self.config_of(partition.topic_id)
-        encode = partial(_draft_of, partition, records, config, producer_id, epoch)
+        encode = partial(_draft_of, partition, records, config, producer_id, epoch, sequence)
         draft = encode() if records.ByteSize() <= INLINE_BYTES else await self._worker.run(encode)
         pending = self.append(partition, draft, config, limit_timestamps=False, require_keys=False)
         if pending.append.ready is not None:
@@ -270,7 +276,12 @@ def _count(topic: TopicCounters, append: Append, draft: BatchDraft) -> None:
 
 
 def _draft_of(
-    partition: Partition, record_set: RecordSet, config: TopicConfig, producer_id: int, epoch: int
+    partition: Partition,
+    record_set: RecordSet,
+    config: TopicConfig,
+    producer_id: int,
+    epoch: int,
+    sequence: int | None,
 ) -> BatchDraft:
     """Encode records in the form that their topic stores, so that recoding has nothing to refuse."""
     records = record_set.records
@@ -282,6 +293,7 @@ def _draft_of(
         record_set, None if is_plain else new_compressor(config.compression_level)
     )
     flags = format_.HAS_PRODUCER | encoded.codec << format_.CODEC_SHIFT
+    flags |= 0 if sequence is None else format_.TRANSACTIONAL
     draft = BatchDraft(
         topic_id=partition.topic_id,
         partition=partition.number,
@@ -295,6 +307,7 @@ def _draft_of(
         payload_checksum=0,
         producer_id=producer_id,
         producer_epoch=epoch,
+        base_sequence=sequence or 0,
     )
     draft.payload_checksum = format_.payload_crc32c(draft, draft.payload)
     return draft

@@ -59,10 +59,17 @@ class Inheritance:
             self._all_reported.notify()
 
     async def read_for(self, leases: Iterable[Leased]) -> None:
-        """Open the messages of these leases if they are reserved. Raises StreamlogError."""
-        early = (ids for ids, lease in leases if lease == EARLY_LEASE)
-        if any(self._reservation.has_unread(ids, self._queue.cursors) for ids in early):
-            await self._intake.read_reserved()
+        """Open the messages of these leases if they are reserved. Raises StreamlogError.
+
+        It reads no further, because a later record may belong to a transaction that waits for this.
+        """
+        early = [ids for ids, lease in leases if lease == EARLY_LEASE]
+
+        def has_unread() -> bool:
+            return any(self._reservation.has_unread(ids, self._queue.cursors) for ids in early)
+
+        if has_unread():
+            await self._intake.read_reserved(has_unread)
 
     async def run(self) -> None:
         """Wait for the reports or for the end of the leases, and release what nobody holds."""

@@ -190,8 +190,8 @@ class Intake:
                 self._on_read()
         return key is not None
 
-    async def read_reserved(self) -> None:
-        """Read the reserved offsets that exist, whether there is room or not.
+    async def read_reserved(self, is_needed: Callable[[], bool] = lambda: True) -> None:
+        """Read the reserved offsets that exist and are needed, whether there is room or not.
 
         Raises StreamlogError.
         """
@@ -199,7 +199,7 @@ class Intake:
         for partition in list(reserved):
             end = await self._topic_access.end(partition)
             for level in self._levels():
-                while partition in reserved and partition[0] in self._filters:
+                while partition in reserved and partition[0] in self._filters and is_needed():
                     last = reserved[partition][-1]
                     left = min(end, last.offset + last.length) - self._position(partition, level)
                     if left <= 0:

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from math import inf
 
@@ -32,12 +32,14 @@ from streamlog.queues.core.definition import (
 )
 from streamlog.queues.core.dispatcher import Dispatcher, Now, allows_runs
 from streamlog.queues.core.sessions import StateBudget, StoredSessions
+from streamlog.queues.core.staging import Staging
 from streamlog.queues.core.state import QueueState
 from streamlog.queues.dead_letters import DeadLetters
 from streamlog.queues.intake import CATCH_UP_S, Intake
 from streamlog.queues.local_worker import LocalWorker
 from streamlog.queues.metadata_watch import MetadataWatch, Watched
 from streamlog.queues.peek import oldest_messages
+from streamlog.queues.receipts import NO_ID, leases_in
 from streamlog.queues.redrive import Redrive
 from streamlog.queues.rows import describe_some
 from streamlog.queues.status import Status
@@ -87,6 +89,7 @@ class Queue:
         self._told_trip_ms = -inf
         self.name = stored.head.name
         self.sessions = StoredSessions(stored, state_budget)
+        self.staging = Staging(queue, stored)
         self.group: Group | None = None
         """It is set if the queue is the consumer group of a Redis stream."""
         if queue.head.HasField("group"):
@@ -150,6 +153,17 @@ class Queue:
     def local_worker(self, wake: Callable[[], None]) -> LocalWorker:
         """Attach a worker that runs on this node."""
         return LocalWorker(self._queue, self.workers, self._intake, self._topic_access, wake)
+
+    async def messages_of(self, receipts: Sequence[bytes]) -> list[range]:
+        """Return the ids of the messages that have these receipts. Those of a former queue have none."""
+        leases = leases_in(receipts, self._queue.head.queue_id)
+        if self.workers.inheritance.is_open:
+            await self.workers.inheritance.read_for(leases)
+        return [ids for ids, _ in leases if ids.start != NO_ID]
+
+    def acknowledge(self, ids: Iterable[range]) -> None:
+        """Close messages, whoever has them now. The caller commits that."""
+        self._queue.counted["acknowledged"] += sum(map(self._queue.drop_messages, ids))
 
     # Calls of operators.
 
@@ -286,6 +300,7 @@ class Queue:
         change = queue.next_change(now, self.workers.early_lessees())
         change.deleted = self._is_deleted
         self.sessions.add_changes(change)
+        self.staging.add_changes(change)
         if self.group:
             self.group.pending.add_changes(change)
         return await self._commits.commit(change, now.monotonic_ms) and not change.deleted

@@ -19,7 +19,8 @@ from __future__ import annotations
 import asyncio
 from bisect import bisect_left
 from collections import OrderedDict
-from collections.abc import Callable, Sequence
+from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
 from typing import Final, NamedTuple
 
 from sortedcontainers import SortedList
@@ -32,6 +33,7 @@ from streamlog.cluster.cluster import Cluster
 from streamlog.cluster.metadata.state import Topic
 from streamlog.model import batch as format_
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.internal_topics import OWN_TRANSACTIONS
 from streamlog.model.partitioning import PartitionId
 from streamlog.model.record_set import (
     decode_payload,
@@ -66,6 +68,7 @@ RECORD_OVERHEAD_BYTES: Final = 100
 PIECE_RECORDS: Final = 250
 """The most records in one piece of a sparse batch."""
 FENCED_PRODUCERS_MAX: Final = 10_000
+OWN_TRANSACTION_S: Final = 1.0
 _STORED_BEFORE: Final = (Reason.DUPLICATE_SEQUENCE, Reason.PRODUCER_FENCED)
 
 
@@ -129,6 +132,9 @@ class TopicAccess:
 
     Its methods do not retry, and they raise the same errors as `LeaderCalls.call`.
     """
+
+    admit: Callable[[Partition, AppendRequest], Awaitable[None]]
+    """It opens a request's transaction in a partition. `streamlog.transactions` sets it."""
 
     def __init__(self, data: DataPlane, cluster: Cluster) -> None:
         self._data, self._cluster = data, cluster
@@ -293,18 +299,15 @@ class TopicAccess:
 
         Each record's `timestamp_delta_ms` is its absolute time.
         """
-        return (await self.append_and_locate(fenced_append, records)).end
-
-    async def append_and_locate(
-        self, fenced_append: Outbox, records: Sequence[Record]
-    ) -> AppendResponse:
-        """Do what `append` does, and also return where and when the batch was stored."""
         request = AppendRequest(
             producer_id=fenced_append.producer_id,
             epoch=fenced_append.epoch,
             records={"records": records},
         )
-        to = fenced_append.topic_id, fenced_append.partition
+        return (await self.send((fenced_append.topic_id, fenced_append.partition), request)).end
+
+    async def send(self, to: PartitionId, request: AppendRequest) -> AppendResponse:
+        """Store a batch once, and return where. This may change the request's records."""
         return await self._calls.call(to, "Append", request, AppendResponse)
 
     async def trim(self, partition: PartitionId, before: int) -> None:
@@ -357,7 +360,10 @@ class TopicAccess:
             response.offset_at_time = found
             return response
         if not request.HasField("offset") or request.recovery_epoch != epoch:
-            return _response(partition, await partition.last_offset())
+            end = await partition.last_offset()
+            if partition.held_at is not None:
+                await _until_committed(partition, end)
+            return _response(partition, max(end, partition.start))
         try:
             if not await _until_readable(partition, request):
                 return await self._serve_read(partition, ReadRequest())
@@ -378,12 +384,14 @@ class TopicAccess:
             budget.give(READ_BYTES)
 
     async def _serve_append(self, partition: Partition, request: AppendRequest) -> AppendResponse:
+        if (sequence := request.sequence if request.transactional_id else None) is not None:
+            await self.admit(partition, request)
         try:
             await self._data.appender.append_records(
-                partition, request.records, request.producer_id, request.epoch
+                partition, request.records, request.producer_id, request.epoch, sequence
             )
         except StreamlogError as error:
-            if error.reason not in _STORED_BEFORE:
+            if error.reason not in _STORED_BEFORE or sequence is not None:
                 raise
         response = AppendResponse(start=partition.start, end=partition.readable_end)
         producer = partition.log.segment_log.state.producer(request.producer_id)
@@ -433,8 +441,41 @@ def _response(partition: Partition, end: Offset, frames: bytes = b"") -> ReadRes
     )
 
 
+async def _until_committed(partition: Partition, end: Offset) -> None:
+    """Wait a while for the nodes' own transactions that hold readers up below an offset.
+
+    Such a transaction ends within milliseconds, unless something has failed. Meanwhile it would hide
+    messages of other clients that are confirmed already.
+    """
+
+    def is_free() -> bool:
+        held_at, oldest = partition.held_at, partition.transactions.table().oldest
+        is_own = oldest is None or oldest.transactional_id.startswith(OWN_TRANSACTIONS)
+        return held_at is None or held_at >= end or not is_own
+
+    with suppress(TimeoutError):
+        async with asyncio.timeout(OWN_TRANSACTION_S):
+            await _until(partition, is_free)
+
+
 async def _until_readable(partition: Partition, request: ReadRequest) -> bool:
     """Wait for the requested offset. Return False if the log's start is news to the caller first."""
+    offset = Offset(request.offset)
+
+    def is_readable() -> bool:
+        return partition.has_more(offset) and not (
+            partition.log.orders and partition.waits_for_store(offset)
+        )
+
+    def has_news() -> bool:
+        is_news = request.HasField("known_start") and partition.start > request.known_start
+        return is_readable() or (is_news and partition.group.established)
+
+    await _until(partition, has_news)
+    return is_readable()
+
+
+async def _until(partition: Partition, is_met: Callable[[], bool]) -> None:
     changed = Wakeup()
 
     def wake(_: Partition) -> None:
@@ -443,14 +484,8 @@ async def _until_readable(partition: Partition, request: ReadRequest) -> bool:
     partition.watch(wake)
     try:
         while partition.leads:
-            offset = Offset(request.offset)
-            if partition.has_more(offset) and not (
-                partition.log.orders and partition.waits_for_store(offset)
-            ):
-                return True
-            is_news = request.HasField("known_start") and partition.start > request.known_start
-            if is_news and partition.group.established:
-                return False
+            if is_met():
+                return
             await changed.wait()
     finally:
         partition.unwatch(wake)

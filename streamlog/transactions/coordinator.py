@@ -21,6 +21,7 @@ from replication.intervals import run_rounds
 from replication.log import EntryCodec
 from streamlog.coordinators.coordinator import Coordinator
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.internal_topics import OWN_TRANSACTIONS
 from streamlog.model.settings.live import LiveSettings
 from streamlog.partitions.leader_calls import unavailable
 from streamlog.transactions import machine
@@ -117,6 +118,11 @@ class TransactionCoordinator(Coordinator[State, Command, Record, _Leading]):
         self, name: str, timeout_ms: int, user: str, resumes: Producer | None = None
     ) -> Producer:
         """Give an instance the id, and return once its earlier transaction has ended everywhere."""
+        if name.startswith(OWN_TRANSACTIONS):
+            why = (
+                f"transactional ids that begin with {OWN_TRANSACTIONS!r} are reserved for the nodes"
+            )
+            raise StreamlogError(Reason.INVALID_REQUEST, why)
         most_ms = self._settings.now.transaction_max_timeout_ms
         if not 1 <= timeout_ms <= most_ms:
             raise StreamlogError(
@@ -124,6 +130,12 @@ class TransactionCoordinator(Coordinator[State, Command, Record, _Leading]):
                 f"the transaction timeout is {timeout_ms} ms, and must be from 1 to {most_ms} ms,"
                 " which is the nodes' transaction.max.timeout.ms",
             )
+        return await self.take_over(name, timeout_ms, user, resumes)
+
+    async def take_over(
+        self, name: str, timeout_ms: int, user: str = "", resumes: Producer | None = None
+    ) -> Producer:
+        """Do what `init` does, without the rules that apply to clients."""
         await self._require_marked(name)  # Otherwise each retry would use up another epoch.
         entry = cast(
             "Entry", await self._run(Init(name, self._now_ms(), timeout_ms, user, resumes))

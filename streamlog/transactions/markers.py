@@ -1,10 +1,11 @@
-"""Carries the outcome of a transaction to its partitions and consumer groups."""
+"""Carries the outcome of a transaction to its partitions, consumer groups and other participants."""
 
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterable
 from contextlib import suppress
-from typing import Final
+from typing import Final, NamedTuple, Protocol
 
 from consumer_groups.commands import EndStaging
 from consumer_groups.types import GroupName
@@ -24,11 +25,35 @@ FIRST_RETRY_S: Final = 0.02
 RETRY_S_MAX: Final = 0.5
 
 
+class Unfinished(NamedTuple):
+    """A transaction for whose marker a participant waits."""
+
+    partition: PartitionId
+    transactional_id: str
+    producer_id: int
+    serial: int
+
+
+class Participant(Protocol):
+    """The coordinators of an internal topic, if they stage work for transactions.
+
+    Each joins a transaction under the id of its partition, and so gets that partition's marker.
+    """
+
+    async def end(self, at: Partition, marker: MarkerRequest) -> None:
+        """Return once the outcome is committed, or once it is certain that nothing is staged."""
+
+    def unfinished(self) -> Iterable[Unfinished]:
+        """Return the transactions that are staged at the coordinators that this node leads."""
+
+
 class Markers:
     """Sends the markers of this node's coordinators, and stores those of any coordinator."""
 
     def __init__(self, view: ClusterView, calls: LeaderCalls, groups: Groups, clock: Clock) -> None:
         self._view, self._calls, self._groups, self._clock = view, calls, groups, clock
+        self.participants: dict[str, Participant] = {}
+        """The participants, by the names of their internal topics."""
         calls.register(METHOD, MarkerRequest, self._store)
 
     async def send(self, entry: Entry) -> None:
@@ -69,6 +94,11 @@ class Markers:
         return topic.topic_id, partition_of(group, len(topic.partitions))
 
     async def _store(self, partition: Partition, marker: MarkerRequest) -> MarkerResponse:
+        topic = self._view.topic_by_id(partition.topic_id)
+        if topic and (participant := self.participants.get(topic.name)):
+            partition.transactions.questions.void(marker.producer_id)
+            await participant.end(partition, marker)
+            return MarkerResponse()
         if not marker.group:
             await partition.transactions.end(
                 marker.producer_id, marker.serial, commit=marker.committed

@@ -63,7 +63,10 @@ class Transactions(Coordinators[TransactionCoordinator]):
         groups: Groups,
     ) -> None:
         super().__init__(InternalTopic(TRANSACTIONS, settings, cluster), cluster, host)
-        self.counters = Counters()
+        self.counters, self.markers = (
+            Counters(),
+            Markers(cluster.view, data.leader_calls, groups, clock),
+        )
         self._make = partial(
             TransactionCoordinator,
             codec=codec,
@@ -71,7 +74,7 @@ class Transactions(Coordinators[TransactionCoordinator]):
             settings=settings,
             counters=self.counters,
             new_producer_id=cluster.allocate_producer_id,
-            send_markers=Markers(cluster.view, data.leader_calls, groups, clock).send,
+            send_markers=self.markers.send,
         )
         self.routing = CoordinatorRouting(self, data.partitions, "transactional id", self.check_id)
         self.writes = TransactionalWrites(cluster, data, self, self.check_id)
@@ -158,13 +161,19 @@ class TransactionalWrites(Forwarding[TransactionCoordinator]):
             )
         )
 
+    async def join(self, at: Partition, writer: Writer) -> int:
+        """Add a `Participant` to the transaction, and return its serial. Stage without waiting."""
+        asker = pb.TopicPartition(topic_id=at.topic_id, partition=at.number)
+        question = partial(self._join, writer, pb.JoinRequest(partitions=[asker]))
+        return await at.transactions.questions.ask(writer.producer.producer_id, question)
+
     async def abort(self, partition: Partition, found: OpenTransaction) -> None:
         """Abort a transaction that is open in a partition, for an operator.
 
         Its coordinator aborts it everywhere. If no marker comes, the partition acts alone. If the
         transaction is committed, this completes the commit, and raises INVALID_TRANSACTION_STATE.
         """
-        answer = await self._abandon(found.transactional_id, found.producer_id, found.serial)
+        answer = await self.abandon(found.transactional_id, found.producer_id, found.serial)
         await partition.transactions.end_abandoned(found, commit=answer.is_committed)
         if answer.is_committed:
             raise StreamlogError(
@@ -175,9 +184,10 @@ class TransactionalWrites(Forwarding[TransactionCoordinator]):
 
     async def interrupt(self, name: str, producer_id: int, serial: int) -> bool:
         """Have a coordinator abort a transaction. Return False if it will send no marker for it."""
-        return not (await self._abandon(name, producer_id, serial)).is_unknown
+        return not (await self.abandon(name, producer_id, serial)).is_unknown
 
-    async def _abandon(self, name: str, producer_id: int, serial: int) -> pb.AbandonResponse:
+    async def abandon(self, name: str, producer_id: int, serial: int) -> pb.AbandonResponse:
+        """Have a coordinator abort a transaction, and return what it knows about that one."""
         request = pb.AbandonRequest(transactional_id=name, producer_id=producer_id, serial=serial)
         to = await self._partition_of(name)
         return await self._ask(to, _ABANDON, request, pb.AbandonResponse)

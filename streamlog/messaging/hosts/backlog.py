@@ -106,7 +106,7 @@ class Backlog:
         for each in records:
             each.timestamp_delta_ms = now_ms
         if not self.is_limited:
-            await self.store.append(records, batch.producer_id, batch.epoch)
+            await self.store.append(records, batch)
             return pb.CarryResponse(messages=len(records))
         # The wait is bounded, because the queue's own dead letters may be among these records.
         for _ in range(RETRY_MS // OVERFLOW_LOOK_MS):
@@ -116,15 +116,18 @@ class Backlog:
             await asyncio.sleep(OVERFLOW_LOOK_MS / 1_000)
         async with self._admission:
             count, joined = self._admissible(records), set(batch.joined)
+            if batch.transactional_id and count < len(records):
+                count = 0
             while count in joined:
                 count -= 1
             if count:
-                await self.store.append(records[:count], batch.producer_id, batch.epoch)
+                await self.store.append(records[:count], batch)
                 self._ready_bytes += sum([len(each.value) for each in records[:count]])
                 self._counted += count
         if count == len(records):
             return pb.CarryResponse(messages=count)
-        if is_passed_on := self._options.overflow == "reject-publish-dlx":
+        is_passed_on = self._options.overflow == "reject-publish-dlx" and not batch.transactional_id
+        if is_passed_on:
             self._forwarder.pass_on(self._queue, records[count:])
         why = f"queue {self._queue.name!r} has reached its x-max-length or x-max-length-bytes"
         full = StreamlogError(Reason.QUEUE_FULL, why, retry_after_ms=RETRY_MS * (not is_passed_on))
@@ -257,6 +260,13 @@ class Backlog:
         return inf
 
     async def _excess(self) -> int:
+        """Return how many messages must go. None makes room for one whose transaction may abort."""
+        count = await self._above_limits()
+        return (
+            min(count, await self._above_limits()) if count and await self.store.is_decided() else 0
+        )
+
+    async def _above_limits(self) -> int:
         await self._recount()
         count = int(max(0, min(self.store.ready - self._length_max, STEP)))
         if (excess_bytes := self._ready_bytes - self._bytes_max) > 0:

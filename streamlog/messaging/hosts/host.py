@@ -360,7 +360,9 @@ class Host:
             raise unavailable(f"queue {self.queue.name!r} waits for its consumers after a failover")
 
     async def _publish(self, _: Attachment, request: pb.CarryRequest) -> pb.CarryResponse:
-        self._check_usable(needs_counts=self._backlog.is_limited)
+        # After a failover, the counts may be waiting for this very transaction.
+        is_urgent = request.publish.transactional_id and self._options.overflow == "drop-head"
+        self._check_usable(needs_counts=self._backlog.is_limited and not is_urgent)
         self._publishes += 1
         try:
             response = await self._backlog.publish(request.publish)

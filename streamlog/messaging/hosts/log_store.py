@@ -10,7 +10,7 @@ from itertools import repeat
 from typing import Final
 
 from streamlog.messaging.hosts.store import Store, Taken
-from streamlog.messaging.v1.links_pb2 import Browsed
+from streamlog.messaging.v1.links_pb2 import Browsed, Publish
 from streamlog.model.errors import StreamlogError
 from streamlog.model.partitioning import PartitionId
 from streamlog.queues.core.dispatcher import RECEIVE_BYTES
@@ -21,7 +21,7 @@ from streamlog.queues.receipts import message_of
 from streamlog.queues.rows import numbered, priority_of
 from streamlog.queues.session_index import SessionIndex
 from streamlog.queues.topic_access import TopicAccess
-from streamlog.queues.v1.queues_pb2 import Outbox
+from streamlog.queues.v1.leader_service_pb2 import AppendRequest
 from streamlog.v1.queue_service_pb2 import DISPOSITION_NACK, DISPOSITION_RELEASE, Disposition
 from streamlog.v1.record_pb2 import Record
 
@@ -66,6 +66,8 @@ class LogStore(Store):
         self.topics, self.recipients = queue.topics, self._worker.recipients
         self._pace, self._taken_bytes = pace, 0
         self._trimmed_to, self._is_trim_due = 0, False
+        self._transactions_seen = 1
+        """It is 0 while the topic is known to have no record of an unfinished transaction."""
         self._seen: set[bytes] = set()
         """The receipts of the taken messages that a client may have had before."""
         self._unseen: set[bytes] = set()
@@ -95,10 +97,30 @@ class LogStore(Store):
         is_deleted = self._own is not None and not self._topic_access.view.topic_by_id(self._own[0])
         return self._worker.commits.has_ended or is_deleted or self._queue.topics != self.topics
 
-    async def append(self, records: Sequence[Record], producer_id: int, epoch: int) -> None:
+    async def append(self, records: Sequence[Record], batch: Publish) -> None:
         assert self._own is not None  # No message is routed to any other queue.
-        to = Outbox(topic_id=self._own[0], producer_id=producer_id, epoch=epoch)
-        self._worker.appended(self._own, await self._topic_access.append(to, records))
+        request = AppendRequest(
+            producer_id=batch.producer_id, epoch=batch.epoch, records={"records": records}
+        )
+        if batch.transactional_id:
+            request.transactional_id, request.sequence = batch.transactional_id, batch.sequence
+            self._transactions_seen += 1
+        try:
+            self._worker.appended(
+                self._own, (await self._topic_access.send(self._own, request)).end
+            )
+        finally:
+            self._transactions_seen += bool(batch.transactional_id)
+
+    async def is_decided(self) -> bool:
+        if self._own is None or not (seen := self._transactions_seen):
+            return True
+        bounds = await self._topic_access.bounds(self._own)
+        if bounds.HasField("held_at") and bounds.held_at < bounds.end:
+            return False
+        await self._queue.catch_up()  # This passes over the aborted records.
+        self._transactions_seen -= seen
+        return True
 
     async def take(self, count: int) -> list[Taken]:
         return self._as_taken(await self._worker.lease(count))
@@ -207,9 +229,14 @@ class LogStore(Store):
             self._is_trim_due = True
             self._queue.workers.start_task(self._trim(self._own), "trim a stored queue")
 
+    def _has_finished(self, partition: PartitionId) -> bool:
+        return self._worker.first_unfinished(partition) > self._trimmed_to
+
     async def _trim(self, partition: PartitionId) -> None:
         """Delete the records below the oldest message that is not settled."""
         await asyncio.sleep(TRIM_S)
+        while self._queue.staging.by_producer and not self._has_finished(partition):
+            await asyncio.sleep(TRIM_S)  # The node of that transaction may never settle again.
         while (before := self._worker.first_unfinished(partition)) > self._trimmed_to:
             if not self._pace.allows(self._taken_bytes):
                 await asyncio.sleep(TRIM_S)

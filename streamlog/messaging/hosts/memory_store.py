@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 from sortedcontainers import SortedList
 
 from streamlog.messaging.hosts.store import Store, Taken
-from streamlog.messaging.v1.links_pb2 import Browsed
+from streamlog.messaging.v1.links_pb2 import Browsed, Publish
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.envelope import Envelope
 from streamlog.model.shares import Shares
@@ -57,7 +57,8 @@ class MemoryStore(Store):
     def ready(self) -> int:
         return len(self._ready)
 
-    async def append(self, records: Sequence[Record], producer_id: int, epoch: int) -> None:
+    async def append(self, records: Sequence[Record], batch: Publish) -> None:
+        producer_id, epoch = batch.producer_id, batch.epoch
         if epoch <= self._epochs.get(producer_id, 0):
             return
         encoded = [each.SerializeToString() for each in records]

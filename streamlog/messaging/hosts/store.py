@@ -6,7 +6,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
-from streamlog.messaging.v1.links_pb2 import Browsed
+from streamlog.messaging.v1.links_pb2 import Browsed, Publish
 from streamlog.queues.recipients import Recipients
 from streamlog.v1.queue_service_pb2 import DISPOSITION_NACK, Disposition
 from streamlog.v1.record_pb2 import Record
@@ -63,8 +63,8 @@ class Store(ABC):
         return False
 
     @abstractmethod
-    async def append(self, records: Sequence[Record], producer_id: int, epoch: int) -> None:
-        """Store records, unless this producer has already stored a batch of this or a later epoch.
+    async def append(self, records: Sequence[Record], batch: Publish) -> None:
+        """Store records of a batch, unless its producer has stored it or one of a later epoch.
 
         Each record's `timestamp_delta_ms` is its time of arrival.
         """
@@ -116,6 +116,10 @@ class Store(ABC):
     def when_committed(self, call: Callable[[], None], *, at_once: bool = False) -> None:
         """Call a function when the settlements so far are safe, or when the store has ended."""
         call()
+
+    async def is_decided(self) -> bool:
+        """Wait a while for the transactions whose messages `ready` counts. Return whether they ended."""
+        return True
 
     async def claim(self, receipts: Sequence[bytes]) -> None:  # noqa: B027
         """Keep messages that were taken at the former host."""

@@ -10,6 +10,7 @@ changed, and only then tells anybody.
 - `subscriptions` finds a message's subscribers, and `routes` has the catalog send it to the hub.
 - `mailboxes` holds QoS 1 and 2 messages for subscribers, and `retained` holds retained messages.
 - `forwards` takes QoS 2 messages, wills and transactions to topics and queues exactly once.
+  `participant` connects it to the coordinators of transactions.
 - `inspection` lists and deletes sessions and retained messages for operators, and `saved` backs
   them up and restores them.
 - `audiences` collects the notices for each node.

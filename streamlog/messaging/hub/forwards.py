@@ -56,11 +56,20 @@ class Forwards:
         self.waiting: dict[Binding, deque[Forward]] = {}
         self.unserved: list[Binding] = []
         """The destinations in `waiting` for which nobody sends batches yet."""
+        self.staged: dict[int, tuple[str, Commit]] = {}
+        """The transactional id and the messages of each producer id that waits for a marker."""
 
     def index(self, row: Receipt | Commit | Forward) -> None:
         """Make a saved row take effect."""
         if isinstance(row, Commit):
-            self.memory.take(row.user, ROW_BYTES)
+            if row.staged:
+                request = pb.StageRequest.FromString(row.staged)
+                self.staged[request.writer.producer.producer_id] = (
+                    request.writer.transactional_id,
+                    row,
+                )
+                row.size_bytes += _size_bytes(pb.Commit.FromString(request.commit))
+            self.memory.take(row.user, row.size_bytes)
             self._rows.remind(row, self._rows.now_ms + UNCOLLECTED_MS)
             return
         if isinstance(row, Receipt):
@@ -100,16 +109,54 @@ class Forwards:
         """Delete a receipt or a commit. Its messages still go to all their destinations."""
         if isinstance(row, Receipt):
             del row.session.receipts[row.packet_id]
-        self.memory.give(row.user if isinstance(row, Commit) else row.session.user, ROW_BYTES)
+            self.memory.give(row.session.user, ROW_BYTES)
+        else:
+            self.memory.give(row.user, row.size_bytes)
         self._rows.delete(row)
 
     def commit(self, vhost: str, user: str, told: pb.Commit) -> Work[int]:
         """Take all messages of a transaction, and return the number for `collect`. Raises HUB_FULL."""
-        self._node.check_disk()
-        self._check_room(
-            user, sum([len(m.destinations) * (len(m.record) + ROW_BYTES) for m in told.messages])
-        )
+        yield from self._check_commit(vhost, user, told)
         self._add(commit := Commit(user))
+        yield from self._send(commit, vhost, told)
+        return commit.number
+
+    def stage(self, request: pb.StageRequest, serial: int) -> Work[int | StreamlogError]:
+        """Keep messages until their transaction ends. Return the number for `collect`, or a refusal."""
+        producer_id = request.writer.producer.producer_id
+        if producer_id in self.staged and (known := self.staged[producer_id][1]).serial == serial:
+            return known.number
+        yield from self.end(producer_id, serial, commit=False)
+        try:
+            yield from self._check_commit(
+                request.vhost, request.user, pb.Commit.FromString(request.commit)
+            )
+        except StreamlogError as refusal:
+            return refusal
+        self._add(row := Commit(request.user, staged=request.SerializeToString(), serial=serial))
+        return row.number
+
+    def end(self, producer_id: int, serial: int, *, commit: bool) -> Work[None]:
+        """Apply a transaction's outcome. An earlier one has lost its marker, and is aborted."""
+        if producer_id not in self.staged or self.staged[producer_id][1].serial > serial:
+            return
+        _, row = self.staged.pop(producer_id)
+        if not (commit and row.serial == serial):
+            self.release(row)
+            return
+        request = pb.StageRequest.FromString(row.staged)
+        self.memory.give(row.user, row.size_bytes - ROW_BYTES)
+        row.staged, row.size_bytes = b"", ROW_BYTES
+        self._rows.save(row)
+        yield from self._send(row, request.vhost, pb.Commit.FromString(request.commit))
+
+    def _check_commit(self, vhost: str, user: str, told: pb.Commit) -> Work[None]:
+        self._node.check_disk()
+        self._check_room(user, _size_bytes(told))
+        yield
+
+    def _send(self, commit: Commit, vhost: str, told: pb.Commit) -> Work[None]:
+        user = commit.user
         places = [Binding(vhost, "", *each.partition(":")[::2]) for each in told.destinations]
         for each in told.messages:
             message = Message(each.record)
@@ -119,7 +166,6 @@ class Forwards:
                 else:  # Only a retained message could be refused, and a transaction has none.
                     yield from self._subscriptions.publish(vhost, user, message.record)
                 yield
-        return commit.number
 
     def collect(self, number: int) -> None:
         """Forget a commit, and raise its refusal. A temporary error means that it is not finished."""
@@ -127,7 +173,7 @@ class Forwards:
             raise StreamlogError(
                 Reason.INVALID_REQUEST, "the outcome of the commit is no longer known"
             )
-        if commit.forwards:
+        if commit.forwards or commit.staged:
             raise unavailable("the messages of the transaction are being stored")
         self.release(commit)
         if commit.refusal:
@@ -221,3 +267,9 @@ class Forwards:
 
 def _label(to: Binding) -> str:
     return f"{to.kind}:{to.destination}"
+
+
+def _size_bytes(commit: pb.Commit) -> int:
+    return sum(
+        [len(each.destinations) * (len(each.record) + ROW_BYTES) for each in commit.messages]
+    )

@@ -19,10 +19,11 @@ from replication.ports import Clock
 from replication.tasks import TaskOwner
 from streamlog.messaging.catalog.leader import CatalogReplica, log_failure
 from streamlog.messaging.catalog.mirror import Mirror
+from streamlog.messaging.catalog.router import DELAY
 from streamlog.messaging.destinations import Destinations
 from streamlog.messaging.hub.rows import ResultT, Work
 from streamlog.messaging.hub.sessions import Sessions
-from streamlog.messaging.outlets import Epochs
+from streamlog.messaging.outlets import Epochs, Refusals, may_pass
 from streamlog.messaging.v1 import catalog_pb2
 from streamlog.messaging.v1 import hub_pb2 as pb
 from streamlog.messaging.waiting import Changes
@@ -69,17 +70,23 @@ class Hub:
         self.deleted_users: dict[str, None] = {}
         """The next round begins by deleting what these have left, even if they exist again."""
 
-    async def do(self, work: Work[ResultT]) -> ResultT:
+    async def do(self, work: Work[ResultT], *, confirms: bool = False) -> ResultT:
         """Do work on `state` in the next round, and return its result once that is committed.
 
-        The work must not raise. It is skipped if the caller is cancelled before it begins.
+        The work must not raise. It is skipped if the caller is cancelled before it begins. With
+        `confirms`, a majority confirms that this hub still leads, even if nothing has changed.
         """
         self._check_running()
+        work = self._confirmed(work) if confirms else work
         self._jobs.append((work, done := asyncio.get_running_loop().create_future()))
         self._changes.notify()
         result: ResultT = await done
         self._check_running()
         return result
+
+    def _confirmed(self, work: Work[ResultT]) -> Work[ResultT]:
+        self.state.has_promised = True
+        return (yield from work)
 
     async def tell(self, request: pb.TellRequest) -> pb.TellResponse:
         """Apply a node's batch of operations."""
@@ -229,5 +236,20 @@ class Hub:
                 batch = await self.do(forwards.next_batch(to, stamp))
                 records = [each.message.record for each in batch]
                 refusals = await destinations.outlet(to).store_once(records, batch[0].stamp)
+                if to.kind == DELAY:
+                    refusals = await self._until_scheduled(to, records, dict(refusals))
                 del self.sending_since_ms[to]
                 has_more = await self.do(forwards.finish_batch(to, len(batch), refusals))
+
+    async def _until_scheduled(
+        self, to: Binding, records: list[bytes], refusals: dict[int, StreamlogError]
+    ) -> Refusals:
+        """Wait for room in a schedule, because the rest of these messages' transaction counts."""
+        while again := [index for index in sorted(refusals) if may_pass(refusals[index])]:
+            await asyncio.sleep(10 * RETRY_S)
+            if (to.vhost, to.destination) not in self._mirror.topology.queues:
+                break
+            left = await self._destinations.outlet(to).store_once([records[i] for i in again], ())
+            refusals = {index: error for index, error in refusals.items() if not may_pass(error)}
+            refusals |= {again[place]: error for place, error in left.items()}
+        return refusals

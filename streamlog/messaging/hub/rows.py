@@ -183,10 +183,13 @@ class Sender(Row):
 
 @dataclass(slots=True, eq=False)
 class Commit(Row):
-    """The outcome of a transaction, until its node collects it."""
+    """The messages of a transaction until it ends, and then the outcome until its node collects it."""
 
     user: str
     refusal: bytes = b""
+    staged: bytes = b""
+    serial: int = 0
+    size_bytes: int = ROW_BYTES
     forwards: int = 0
 
 
@@ -208,6 +211,7 @@ _FIELDS: Final = {
     for kind in rows_pb2.Row.DESCRIPTOR.fields
     if kind.message_type
 }
+_LARGE_FIELDS: Final[dict[type, str]] = {Message: "record", Session: "will", Commit: "staged"}
 _REFERENCES: Final = ("session", "mailbox", "message")
 
 
@@ -234,8 +238,8 @@ class Rows:
                 row.message.holders += 1
             row.number = self._last_number = self._last_number + 1
             self.all[row.number] = row
-        if isinstance(row, Message | Session):  # The other rows are small.
-            self.changed_bytes += len(row.record if isinstance(row, Message) else row.will)
+        if field_name := _LARGE_FIELDS.get(type(row)):
+            self.changed_bytes += len(getattr(row, field_name))
         self._changed[row.number] = None
         self.edits += 1
 

@@ -91,7 +91,7 @@ async def restore_pieces(hub: Hub, pieces: Sequence[SavedPiece]) -> None:
     """Return once the pieces are committed, and every node routes to their subscriptions."""
     for each in pieces:
         _check(each)
-    if refusal := await hub.do(_restore(hub.state, pieces)):
+    if refusal := await hub.do(_restore(hub.state, pieces), confirms=True):
         raise refusal
     routes = hub.state.subscriptions.routes
     missing = {
@@ -121,7 +121,6 @@ def _check(piece: SavedPiece) -> None:
 
 
 def _restore(state: Sessions, pieces: Sequence[SavedPiece]) -> Work[StreamlogError | None]:
-    state.has_promised = True
     try:
         for each in pieces:
             yield from (_add_session if each.HasField("session") else _add_message)(state, each)

@@ -51,7 +51,7 @@ class Seat:
     ) -> None:
         self._cluster, self._view, self._mirror = cluster, cluster.view, mirror
         self._destinations, self._clock, self._worker = destinations, clock, worker
-        self._space, self._topic = space, replicas.topic
+        self._space, self.topic = space, replicas.topic
         self.hub: Hub | None = None
         self._decisions: dict[tuple[str, str, tuple[str, ...], str], bool] = {}
         self._log_limit = LogLimit(lambda: clock.monotonic_ms() / 1_000)
@@ -169,7 +169,7 @@ class Seat:
     def _full_follower(self) -> int:
         """Return a node with a full disk if the others are not a majority, or else 0."""
         if not (
-            self.hub and (catalog := self.hub.catalog).full_nodes and (topic := self._topic.known)
+            self.hub and (catalog := self.hub.catalog).full_nodes and (topic := self.topic.known)
         ):
             return 0
         nodes = topic.partitions[0].node_ids  # This node has room, whatever it has last reported.

@@ -303,7 +303,7 @@ class Sessions:
                 self.retained.delete(row)
             case Sender() if self.audiences.former.pop(row.member, None):
                 self.rows.delete(row)
-            case Receipt() | Commit() if row.forwards:
+            case Receipt() | Commit() if row.forwards or (isinstance(row, Commit) and row.staged):
                 self.rows.remind(row, self.rows.now_ms + 1_000)
             case Receipt() | Commit():
                 self.forwards.release(row)

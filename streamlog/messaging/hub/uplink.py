@@ -131,6 +131,10 @@ class Uplink:
             operation = pb.Operation(connection=connection, vhost=vhost, user=user, publish=each)
             self.tell(operation, partial(answered, index))
 
+    async def stage(self, request: pb.StageRequest) -> pb.Result:
+        """Make one attempt to add messages to a transaction. Raises StreamlogError."""
+        return await self._call("StageAtHub", request, pb.Result)
+
     def end_stale(self, connection: int) -> StreamlogError:
         """End a connection whose operation was stale, so that its client repeats that on the next."""
         error = StreamlogError(Reason.SESSION_TAKEN_OVER, "the connection has lost its session")

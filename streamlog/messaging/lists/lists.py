@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
+from functools import partial
 from typing import Final
 
 from streamlog.messaging.channel import Channel
@@ -17,11 +18,12 @@ from streamlog.messaging.lists.pop import Pop
 from streamlog.messaging.lists.pushes import Pushes
 from streamlog.messaging.lists.queues import ELEMENTS_MAX, End, ListQueues, invalid, not_a_stack
 from streamlog.messaging.subscription import Listener
+from streamlog.messaging.transactions.bundle import Bundle
 from streamlog.messaging.v1.catalog_pb2 import ACTION_UPDATE
 from streamlog.messaging.v1.links_pb2 import QUERY_PURGE
 from streamlog.model.access.rules import Usage
 from streamlog.model.messaging.entries import Queue
-from streamlog.model.messaging.envelope import BODY_BYTES_MAX
+from streamlog.model.messaging.envelope import BODY_BYTES_MAX, Envelope
 from streamlog.model.messaging.values import to_text
 
 VISIBLE_MAX: Final = 500
@@ -40,6 +42,30 @@ class Lists:
 
     async def push(self, name: str, end: End, elements: Sequence[bytes]) -> asyncio.Future[int]:
         """Begin to store elements as one batch. The future has the new length after the commit."""
+        await self._prepare(name, end, elements, is_in_use=False)
+        return self._pushes.add(name, end, elements)
+
+    def may_join(self, name: str) -> bool:
+        """Return whether a list can be part of a transaction, which a transient queue cannot."""
+        return (queue := self.queues.get(name)) is None or not queue.node
+
+    async def push_in(
+        self, bundle: Bundle, name: str, end: End, elements: Sequence[bytes]
+    ) -> Callable[[], int]:
+        """Add elements to a commit. After it, the result tells the length that they led to."""
+        queue = await self._prepare(name, end, elements, is_in_use=bundle.has_queue(name))
+        records = list(map(Envelope("", name).record, elements))
+        bundle.charge(sum(map(len, records)), len(records))
+        self._session.core.destinations.counters["published"] += len(records)
+        part = bundle.queue_part(queue)
+        part.create = partial(self.queues.ensured, name, end)
+        part.records += records
+        count = len(part.records)
+        return lambda: max(part.length - len(part.records), 0) + count
+
+    async def _prepare(
+        self, name: str, end: End, elements: Sequence[bytes], *, is_in_use: bool
+    ) -> Queue:
         if len(elements) > ELEMENTS_MAX or sum(map(len, elements)) > BODY_BYTES_MAX:
             raise invalid(
                 f"a push can have at most {ELEMENTS_MAX:,} elements and {BODY_BYTES_MAX:,} bytes,"
@@ -49,8 +75,10 @@ class Lists:
         if not self._flow.may_publish:
             await self._flow.until_may_publish()
         if (queue := await self.queues.ensured(name, end)).push_end != end:
+            if is_in_use:
+                raise not_a_stack(queue)
             await self._turn_round(queue, end)
-        return self._pushes.add(name, end, elements)
+        return queue
 
     async def _turn_round(self, queue: Queue, end: End) -> None:
         """Change the end at which a list is pushed, unless that would reorder its elements."""

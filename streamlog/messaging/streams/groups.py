@@ -7,6 +7,7 @@ that queue. Every coroutine waits through a failover, and raises StreamlogError 
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from contextlib import suppress
 from copy import deepcopy
 from hashlib import sha256
@@ -17,6 +18,7 @@ from streamlog.messaging.guard import NATIVE_QUEUE, Guard
 from streamlog.messaging.streams.entries import NO_TIME, EntryId
 from streamlog.messaging.streams.stream import Stream
 from streamlog.messaging.streams.streams import Streams
+from streamlog.messaging.transactions.bundle import Bundle
 from streamlog.messaging.waiting import OPERATION_S
 from streamlog.model.access.rules import Usage
 from streamlog.model.errors import Reason, StreamlogError
@@ -138,6 +140,16 @@ class Group:
             page = map(stored_id, ids[at : at + PAGE_ENTRIES])
             count += (await self.call(self.request(pb.GROUP_VERB_ACKNOWLEDGE, ids=page))).count
         return count
+
+    async def acknowledge_in(self, bundle: Bundle, ids: list[EntryId]) -> Callable[[], int]:
+        """Add acknowledgements to a commit. After it, the result tells how many were pending."""
+        self.check(pb.GROUP_VERB_ACKNOWLEDGE)
+        if await self._streams.find(self.key, "look at") is None:
+            raise NoGroup(self.key, self._name, has_stream=False)
+        part = bundle.acknowledged_part(self._queue)
+        first, new = len(part.request.entries), [each for each in ids if part.is_new(each)]
+        part.request.entries.extend(map(stored_id, new))
+        return lambda: sum(part.were_pending[first : first + len(new)])
 
     async def describe(self) -> pb.GroupStatus:
         """Describe the group and its consumers."""

@@ -20,8 +20,10 @@ from streamlog.messaging.guard import Guard
 from streamlog.messaging.hosts.storage import NEW_TOPIC_MS
 from streamlog.messaging.streams.entries import FIELDS_MAX, record_of
 from streamlog.messaging.streams.names import topic_of
+from streamlog.messaging.streams.part import StreamPart
 from streamlog.messaging.streams.stream import Stream, Trim
 from streamlog.messaging.streams.writers import Added, Addition
+from streamlog.messaging.transactions.bundle import Bundle
 from streamlog.messaging.waiting import retrying
 from streamlog.model.access.rules import Usage
 from streamlog.model.errors import Reason, StreamlogError
@@ -159,11 +161,13 @@ class Streams:
         trim: Trim | None,
         *,
         may_create: bool,
+        bundle: Bundle | None = None,
     ) -> asyncio.Future[Added]:
         """Check an entry and queue it. The future gets its id, or an error, after the commit.
 
         `stream` is the result of `find` with the verb "send to". If it is None, the stream is created.
         `may_create` says whether that also happens if the stream is deleted before the commit.
+        With a `bundle`, the entry is only added to that, and the future is done if its commit succeeds.
         """
         guard, flow, core, name = self._guard, self._flow, self._core, topic_of(self._vhost, key)
         config = writable_config(stream.topic) if stream else TopicConfig()
@@ -180,6 +184,13 @@ class Streams:
         if not flow.may_publish:
             await flow.until_may_publish()
         added: asyncio.Future[Added] = asyncio.get_running_loop().create_future()
+        create = partial(self.create, key) if may_create else None
+        if bundle:
+            part = bundle.part(partial(StreamPart, core.stream_writers, stream), topic.topic_id)
+            part.additions.append(Addition(record, size_bytes, trim, create, added.set_result))
+            part.results.append(added)
+            bundle.charge(size_bytes)
+            return added
         held_bytes = size_bytes + MESSAGE_OVERHEAD_BYTES
 
         def done(result: Added) -> None:
@@ -192,7 +203,6 @@ class Streams:
         guard.charge(Usage.PRODUCE, size_bytes)
         flow.count_unstored(held_bytes)
         core.destinations.unstored.take(guard.user, held_bytes)
-        create = partial(self.create, key) if may_create else None
         core.stream_writers.add(stream, Addition(record, size_bytes, trim, create, done))
         return added
 

@@ -10,7 +10,7 @@ Invariant: the producer id is not that of the outlets, whose batches would other
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
 
@@ -24,8 +24,7 @@ from streamlog.messaging.waiting import retrying
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.partitions.leader_calls import unavailable
 from streamlog.queues.topic_access import TopicAccess
-from streamlog.queues.v1.leader_service_pb2 import AppendResponse
-from streamlog.queues.v1.queues_pb2 import Outbox
+from streamlog.queues.v1.leader_service_pb2 import AppendRequest, AppendResponse
 from streamlog.v1.record_pb2 import Record
 
 Added = EntryId | StreamlogError
@@ -41,6 +40,11 @@ class Addition:
     create: Callable[[], Awaitable[object]] | None
     """Creates the stream again if it has been deleted meanwhile."""
     done: Callable[[Added], None]
+    is_joined: bool = False
+    """Whether it must be in the same batch as the entry before it."""
+
+    def __len__(self) -> int:
+        return self.size_bytes
 
 
 class Writers:
@@ -65,7 +69,9 @@ class Writers:
             if topic := self._access.view.topic(stream.topic.name):
                 stream = Stream(topic, self._access)
             batch, size_bytes = list[Addition](), 0
-            while waiting and len(batch) < BATCH_RECORDS and size_bytes < BATCH_BYTES:
+            while waiting and (
+                (len(batch) < BATCH_RECORDS and size_bytes < BATCH_BYTES) or waiting[0].is_joined
+            ):
                 batch.append(waiting.popleft())
                 size_bytes += batch[-1].size_bytes
             try:
@@ -81,29 +87,43 @@ class Writers:
 
     async def _store(self, stream: Stream, batch: list[Addition]) -> list[Added]:
         producer_id, epoch = await self._epochs.next()
-        to = Outbox(topic_id=stream.topic.topic_id, producer_id=producer_id, epoch=epoch)
+        request = partial(AppendRequest, producer_id=producer_id, epoch=epoch)
+        stored = await self.append(stream, batch, lambda each: request(records={"records": each}))
+        return await finish(stream, batch, stored)
+
+    async def append(
+        self,
+        stream: Stream,
+        batch: Sequence[Addition],
+        request: Callable[[list[Record]], AppendRequest],
+    ) -> AppendResponse:
+        """Store one batch, however long that takes. Raises StreamlogError."""
         records, now_ms = [each.record for each in batch], self._clock.wall_ms()
         for record in records:
             record.timestamp_delta_ms = now_ms
 
-        async def append() -> AppendResponse:
-            stored = await self._access.append_and_locate(to, records)
+        async def attempt() -> AppendResponse:
+            stored = await self._access.send(stream.partition, request(records))
             if not stored.HasField("base_offset"):
                 raise unavailable("the partition's leader is changing")
             return stored
 
-        stored = await stream.retrying(append, None)
-        time_ms, base = stream.id_of(stored.base_offset, stored.timestamp_ms)
-        ids = [EntryId(time_ms, base + index) for index in range(len(batch))]
-        try:
-            if trims := _due_trims(batch, stored):
-                await retrying(partial(_trim, stream, trims), None)
-        except StreamlogError as error:
-            if error.reason is not Reason.UNKNOWN_TOPIC:
-                why = f"the entry was added, but the stream was not trimmed: {error.message}"
-                failure = StreamlogError(error.reason, why)
-                return [failure if each.trim else at for each, at in zip(batch, ids, strict=True)]
-        return list(ids)
+        return await stream.retrying(attempt, None)
+
+
+async def finish(stream: Stream, batch: Sequence[Addition], stored: AppendResponse) -> list[Added]:
+    """Carry out the trims of a batch that counts, and return the result for each of its entries."""
+    time_ms, base = stream.id_of(stored.base_offset, stored.timestamp_ms)
+    ids = [EntryId(time_ms, base + index) for index in range(len(batch))]
+    try:
+        if trims := _due_trims(batch, stored):
+            await retrying(partial(_trim, stream, trims), None)
+    except StreamlogError as error:
+        if error.reason is not Reason.UNKNOWN_TOPIC:
+            why = f"the entry was added, but the stream was not trimmed: {error.message}"
+            failure = StreamlogError(error.reason, why)
+            return [failure if each.trim else at for each, at in zip(batch, ids, strict=True)]
+    return list(ids)
 
 
 async def _after_deletion(batch: list[Addition], error: StreamlogError) -> list[Addition]:
@@ -122,7 +142,7 @@ async def _after_deletion(batch: list[Addition], error: StreamlogError) -> list[
     return repeated
 
 
-def _due_trims(batch: list[Addition], stored: AppendResponse) -> dict[Trim, int]:
+def _due_trims(batch: Sequence[Addition], stored: AppendResponse) -> dict[Trim, int]:
     """Return the trims that may remove something, each with the end of the last entry that asks."""
     ends = {each.trim: end for end, each in enumerate(batch, stored.base_offset + 1) if each.trim}
     return {trim: end for trim, end in ends.items() if trim.may_remove(Bounds(stored.start, end))}

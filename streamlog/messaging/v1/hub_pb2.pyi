@@ -1,4 +1,5 @@
 from streamlog.messaging.v1 import rows_pb2 as _rows_pb2
+from streamlog.transactions.v1 import transactions_pb2 as _transactions_pb2
 from streamlog.v1 import error_pb2 as _error_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf import descriptor as _descriptor
@@ -60,6 +61,18 @@ class Commit(_message.Message):
     destinations: _containers.RepeatedScalarFieldContainer[str]
     messages: _containers.RepeatedCompositeFieldContainer[Routed]
     def __init__(self, destinations: _Optional[_Iterable[str]] = ..., messages: _Optional[_Iterable[_Union[Routed, _Mapping]]] = ...) -> None: ...
+
+class StageRequest(_message.Message):
+    __slots__ = ("writer", "vhost", "user", "commit")
+    WRITER_FIELD_NUMBER: _ClassVar[int]
+    VHOST_FIELD_NUMBER: _ClassVar[int]
+    USER_FIELD_NUMBER: _ClassVar[int]
+    COMMIT_FIELD_NUMBER: _ClassVar[int]
+    writer: _transactions_pb2.Writer
+    vhost: str
+    user: str
+    commit: bytes
+    def __init__(self, writer: _Optional[_Union[_transactions_pb2.Writer, _Mapping]] = ..., vhost: _Optional[str] = ..., user: _Optional[str] = ..., commit: _Optional[bytes] = ...) -> None: ...
 
 class Routed(_message.Message):
     __slots__ = ("record", "destinations")

@@ -180,9 +180,13 @@ class SenderRow(_message.Message):
     def __init__(self, member: _Optional[int] = ..., batch: _Optional[int] = ..., response: _Optional[bytes] = ...) -> None: ...
 
 class CommitRow(_message.Message):
-    __slots__ = ("user", "refusal")
+    __slots__ = ("user", "refusal", "staged", "serial")
     USER_FIELD_NUMBER: _ClassVar[int]
     REFUSAL_FIELD_NUMBER: _ClassVar[int]
+    STAGED_FIELD_NUMBER: _ClassVar[int]
+    SERIAL_FIELD_NUMBER: _ClassVar[int]
     user: str
     refusal: bytes
-    def __init__(self, user: _Optional[str] = ..., refusal: _Optional[bytes] = ...) -> None: ...
+    staged: bytes
+    serial: int
+    def __init__(self, user: _Optional[str] = ..., refusal: _Optional[bytes] = ..., staged: _Optional[bytes] = ..., serial: _Optional[int] = ...) -> None: ...

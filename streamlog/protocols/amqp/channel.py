@@ -13,7 +13,7 @@ from collections.abc import Sequence
 from struct import Struct
 from typing import Any, Final
 
-from streamlog.messaging.session import Outcome, Subscription
+from streamlog.messaging.session import Outcome, PartlyStored, Subscription
 from streamlog.model.errors import StreamlogError
 from streamlog.protocols.amqp.client import Client
 from streamlog.protocols.amqp.consuming import Consuming
@@ -28,6 +28,7 @@ from streamlog.protocols.amqp.methods import (
     decode_method,
 )
 from streamlog.protocols.amqp.publishing import Publishing
+from streamlog.protocols.messaging.transaction import Transaction
 from streamlog.v1.record_pb2 import Record
 
 _PUBLISH, _ACK, _NACK, _REJECT = (
@@ -162,18 +163,21 @@ class Channel:
         if not is_transactional:
             publishing.select_confirms()
         elif not consuming.is_transactional:
-            publishing.transaction, consuming.is_transactional = [], True
+            publishing.transaction = Transaction(self._core, self._client.holding, may_split=True)
+            consuming.is_transactional = True
 
     async def _end_transaction(self, *, commits: bool) -> None:
-        if not self._consuming.is_transactional:
+        if (transaction := self._publishing.transaction) is None:
             raise AmqpError(Code.PRECONDITION_FAILED, "channel is not transactional")
-        if commits:
-            await self._publishing.commit()  # This comes first, so that a failure loses no work.
-            self._consuming.commit()
-            await self._core.flush()
-        else:
+        transaction.outcomes = self._consuming.end_transaction(commits=commits)
+        try:
+            if commits:
+                await transaction.commit()
+        except PartlyStored as error:
+            why = f"partial tx completion: {error.message}"
+            raise AmqpError(Code.PRECONDITION_FAILED, why) from None
+        finally:
             self._publishing.discard()
-            self._consuming.rollback()
 
     def _send_cancels(self) -> None:
         """Notify the client, but not before `queue.delete-ok`, or py-amqp's deletion would raise."""

@@ -89,18 +89,17 @@ class Consuming:
 
     def flush(self) -> None:
         """Pass the outcomes to the core, unless they belong to a transaction."""
-        if not self.is_transactional:
-            self.commit()
-
-    def commit(self) -> None:
-        """Pass the outcomes to the core."""
+        if self.is_transactional:
+            return
         outcomes, self._outcomes = self._outcomes, {}
         for outcome, numbers in groupby(outcomes, outcomes.__getitem__):
             self._core.settle(filter(self._core.unsettled.__contains__, numbers), outcome)
 
-    def rollback(self) -> None:
-        """Forget the outcomes of the transaction. Their deliveries are unsettled again."""
-        self._outcomes, self._settled_through = {}, 0
+    def end_transaction(self, *, commits: bool) -> dict[int, Outcome]:
+        """Return and forget the outcomes. After a rollback, their deliveries are unsettled again."""
+        outcomes, self._outcomes = self._outcomes, {}
+        self._settled_through *= commits
+        return outcomes
 
     def recover(self) -> None:
         """Return all unsettled deliveries to their queues."""

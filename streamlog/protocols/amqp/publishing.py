@@ -5,7 +5,6 @@ A message arrives as `basic.publish`, a header frame, and body frames until its 
 
 from __future__ import annotations
 
-import asyncio
 from collections import OrderedDict
 from typing import Final
 
@@ -14,15 +13,21 @@ from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.arguments import check_expiration
 from streamlog.model.messaging.envelope import BODY_BYTES_MAX, Envelope
 from streamlog.protocols.amqp.client import Client
-from streamlog.protocols.amqp.content import BASIC, HEADER_START, content_frames, decode_envelope
+from streamlog.protocols.amqp.content import (
+    BASIC,
+    HEADER_START,
+    content_frames,
+    decode_envelope,
+    encode_properties,
+)
 from streamlog.protocols.amqp.errors import AmqpError, Code
 from streamlog.protocols.amqp.methods import BODY, HEADER, METHOD, decode_method, method_frame
 from streamlog.protocols.amqp.shared import Target
 from streamlog.protocols.messaging.replies import reply_target
+from streamlog.protocols.messaging.transaction import Transaction
 
-MESSAGE_OVERHEAD_BYTES: Final = 600
-"""The estimated memory for a message in a transaction, besides its properties and its body."""
-COMMIT_BYTES_PER_TURN: Final = 128 << 10
+SMALL_HEADER_BYTES: Final = 600
+"""A larger header frame counts against the connection's memory."""
 
 
 class Publishing:
@@ -34,12 +39,11 @@ class Publishing:
         """The type of frame that must come next on this channel."""
         self._target: Target = "", "", False
         self._properties, self._body, self._size = b"", bytearray(), 0
-        self._message_bytes = self._transaction_bytes = 0
-        """The bytes of the `Holding` that the message under way and the transaction use."""
-        self.transaction: list[tuple[Target, bytes, bytes]] | None = None
+        self._message_bytes = 0
+        """The bytes of the `Holding` that the message under way uses."""
+        self.transaction: Transaction | None = None
         self.has_confirms, self._before_confirms = False, 0
         self._unconfirmed: OrderedDict[int, None] = OrderedDict()
-        self._refusal: StreamlogError | None = None
 
     def begin(self, payload: bytes) -> None:
         """Take the payload of `basic.publish`."""
@@ -62,7 +66,7 @@ class Publishing:
         if size > BODY_BYTES_MAX:
             why = f"message size {size} is larger than the limit of {BODY_BYTES_MAX} bytes"
             raise AmqpError(Code.PRECONDITION_FAILED, why)
-        if len(payload) > MESSAGE_OVERHEAD_BYTES:
+        if len(payload) > SMALL_HEADER_BYTES:
             self._hold(len(payload))
         self._properties, self._size, self.expected = payload[HEADER_START.size :], size, BODY
         if not size:
@@ -84,11 +88,9 @@ class Publishing:
             self._release_message()
         if self.transaction is None:
             self._publish(self._target, properties, payload)
-            return
-        self._envelope(self._target, properties)  # This checks it. The bytes take less memory.
-        self._client.holding.take(size := _held_size(properties, payload))
-        self._transaction_bytes += size
-        self.transaction.append((self._target, properties, payload))
+        else:
+            returned = self._return_envelope if self._target[2] else None
+            self.transaction.send(self._envelope(self._target, properties), payload, returned)
 
     def _hold(self, size: int) -> None:
         self._client.holding.take(size)
@@ -114,12 +116,18 @@ class Publishing:
     def _publish(self, target: Target, properties: bytes, body: bytes) -> None:
         publisher = self._core.publisher
         if not publisher.publish(self._envelope(target, properties), body) and target[2]:
-            self._client.output.add(
-                method_frame(self._number, "basic.return", Code.NO_ROUTE, "NO_ROUTE", *target[:2])
-                + content_frames(self._number, properties, body, self._client.terms.frame_bytes_max)
-            )
+            self._return(*target[:2], properties, body)
         if self.has_confirms:
             self._unconfirmed[publisher.published] = None
+
+    def _return_envelope(self, message: Envelope, body: bytes) -> None:
+        self._return(message.exchange, message.routing_key, encode_properties(message), body)
+
+    def _return(self, exchange: str, key: str, properties: bytes, body: bytes) -> None:
+        self._client.output.add(
+            method_frame(self._number, "basic.return", Code.NO_ROUTE, "NO_ROUTE", exchange, key)
+            + content_frames(self._number, properties, body, self._client.terms.frame_bytes_max)
+        )
 
     def select_confirms(self) -> None:
         """Confirm all later messages. The earlier ones must have been stored."""
@@ -128,7 +136,6 @@ class Publishing:
 
     def confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
         """Tell the client the outcome of messages, in one frame if no earlier one is waiting."""
-        self._refusal = refusal or self._refusal
         if not self.has_confirms:
             return
         multiple = len(numbers) > 1 and numbers.start == next(iter(self._unconfirmed))
@@ -141,32 +148,8 @@ class Publishing:
             )
             self._client.send(self._number, *answer)
 
-    async def commit(self) -> None:
-        """Publish the messages of the transaction, and wait until they are stored."""
-        self._refusal, room = None, 0
-        for target, properties, body in self.transaction or ():
-            if room <= 0:
-                await asyncio.sleep(0)
-                await self._client.session.flow.until_may_publish()
-                room = COMMIT_BYTES_PER_TURN
-            self._publish(target, properties, body)
-            room -= _held_size(properties, body)
-        self.discard()
-        await self._core.publisher.until_stored()
-        self._check_stored()
-
-    def _check_stored(self) -> None:
-        if self._refusal is not None:
-            why = f"partial tx completion: {self._refusal.message}"
-            raise AmqpError(Code.PRECONDITION_FAILED, why)
-
     def discard(self) -> None:
         """Drop the message under way, and the messages of the transaction."""
         self._release_message()
         if self.transaction:
-            self._client.holding.give(self._transaction_bytes)
-            self.transaction, self._transaction_bytes = [], 0
-
-
-def _held_size(properties: bytes, body: bytes) -> int:
-    return MESSAGE_OVERHEAD_BYTES + len(properties) + len(body)
+            self.transaction.discard()

@@ -1,14 +1,14 @@
 """Provides local transactions, and the link that begins and ends them (AMQP 1.0, part 4).
 
-A commit stores the messages first, and applies the outcomes only then. A transaction in which a
-message was refused can only roll back, because clients do not wait for the outcomes of such messages.
+A transaction in which a message was refused can only roll back, because clients do not wait for the
+outcomes of such messages.
 """
 
 from __future__ import annotations
 
 from typing import Any, Final
 
-from streamlog.messaging.session import Channel, Outcome
+from streamlog.messaging.session import Channel, Outcome, PartlyStored
 from streamlog.model.messaging.addresses import Address
 from streamlog.protocols.amqp1.consuming import Consumer, Sent, Verdict
 from streamlog.protocols.amqp1.errors import (
@@ -50,13 +50,20 @@ class Work:
 
     async def commit(self) -> None:
         """Wait until the work has taken effect. Raises Amqp1Error."""
+        acknowledged = {link.channel: list[int]() for link, _, _ in self._outcomes}
+        for (link, verdict, _), deliveries in self._outcomes.items():
+            acknowledged[link.channel] += [
+                e.number for e in deliveries if verdict == "acknowledged"
+            ]
         try:
             self._check()
-            await self.messages.commit()
+            is_covered = await self.messages.store(acknowledged)
+        except PartlyStored as error:  # A rejection would claim a rollback.
+            raise Amqp1Error(Condition.CONNECTION_FORCED, error.message) from None
         except REFUSALS as error:
             raise Amqp1Error(Condition.ROLLBACK, str(Amqp1Error.of(error))) from None
         outcomes, self._outcomes = self._outcomes, {}
-        is_whole = not any(link.channel.is_closed for link, _, _ in outcomes)
+        is_whole = not any(each.is_closed for each in acknowledged)
         for (link, verdict, is_settled), deliveries in outcomes.items():
             link.transacted.difference_update(each.number for each in deliveries)
             link.settle(deliveries, verdict)
@@ -64,18 +71,18 @@ class Work:
                 link.window.send(
                     "disposition", is_receiver=False, first=each.delivery_id, settled=True
                 )
+        if is_covered and all(verdict == "acknowledged" for _, verdict, _ in outcomes):
+            return
         try:
-            for link, _, _ in outcomes:
-                await link.channel.flush()
+            for channel in acknowledged:
+                await channel.flush()
         except REFUSALS:
             is_whole = False
-        if not is_whole:  # A rejection would claim a rollback.
+        if not is_whole:
             why = "the transaction's messages are stored, but its acknowledgements may be lost"
             raise Amqp1Error(Condition.CONNECTION_FORCED, why)
 
     def _check(self) -> None:
-        if any(link.channel.is_closed for link, _, _ in self._outcomes):
-            self.failure = "a consumer of the transaction has lost its messages"
         if self.failure:
             raise Amqp1Error(Condition.ROLLBACK, self.failure)
         for each in self.addresses:

@@ -1,11 +1,15 @@
 """Serves MULTI, EXEC and DISCARD, with which many clients wrap their pipelines.
 
-Nothing runs before EXEC, and nothing runs at all if a command could not be queued. Unlike a
-transaction of Redis, the batch is neither isolated nor atomic: it runs as a pipeline does.
+Nothing runs before EXEC, and nothing runs at all if a command could not be queued. Consecutive
+additions, pushes and acknowledgements count together or not at all, and a PUBLISH among them follows
+their commit. Any other command runs between two such commits. Unlike in Redis, other clients' commands
+may run meanwhile.
 """
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from itertools import groupby
 from typing import Final
 
 from streamlog.protocols.redis.commands import Client, Command
@@ -14,7 +18,11 @@ from streamlog.protocols.redis.resp import ARGUMENT_BYTES, NO_REPLY, OK, RedisEr
 NOT_QUEUED: Final = frozenset({"multi", "exec", "discard", "quit", "reset"})
 COMMAND_BYTES: Final = 200
 """Each queued command counts as this much memory, besides its arguments."""
+PUBLISH: Final = "publish"
 _QUEUED: Final = status("QUEUED")
+
+Queued = tuple[str, list[bytes]]
+"""The name and the arguments of a command."""
 
 
 class Batch:
@@ -22,7 +30,7 @@ class Batch:
 
     def __init__(self, client: Client) -> None:
         self._client, self._size = client, 0
-        self.commands: list[tuple[str, list[bytes]]] = []
+        self.commands: list[Queued] = []
         self.is_open = self.has_failed = False
 
     def add(self, name: str, arguments: list[bytes]) -> Reply:
@@ -41,6 +49,18 @@ class Batch:
         self._client.holding.give(self._size)
         self.commands, self._size = [], 0
         self.is_open = self.has_failed = False
+
+
+def steps_of(commands: list[Queued], table: Mapping[str, Command]) -> list[list[Queued]]:
+    """Divide commands into steps. A step with several commands is committed as one transaction."""
+    steps: list[list[Queued]] = []
+    for joins, group in groupby(
+        commands, lambda c: c[0] == PUBLISH or table[c[0]].is_transactional
+    ):
+        run = list(group)
+        is_shared = joins and sum(name != PUBLISH for name, _ in run) > 1
+        steps += [run] if is_shared else [[each] for each in run]
+    return steps
 
 
 async def _multi(client: Client, _: list[bytes]) -> Reply:

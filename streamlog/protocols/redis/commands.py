@@ -14,7 +14,7 @@ from dataclasses import dataclass
 from typing import Final, Protocol, TypeVar
 
 from replication.ports import Call
-from streamlog.messaging.session import Session
+from streamlog.messaging.session import Bundle, Session
 from streamlog.protocols.messaging.output import Output
 from streamlog.protocols.messaging.resources import Holding
 from streamlog.protocols.redis.resp import RedisError, Reply
@@ -32,6 +32,15 @@ class Later:
 
     result: Callable[[], Awaitable[Reply]]
 
+    @classmethod
+    def of(cls, count: Callable[[], int]) -> Later:
+        """Return the reply for a number that is known without waiting, once it is asked for."""
+
+        async def result() -> Reply:
+            return count()
+
+        return cls(result)
+
 
 @dataclass(frozen=True, slots=True)
 class Command:
@@ -45,6 +54,8 @@ class Command:
 
     They begin only when `flow.may_publish` is true. Other commands wait for all earlier replies.
     """
+    is_transactional: bool = False
+    """Whether the command adds its write to `Client.bundle`, if there is one."""
     flags: str = ""
     """Redis's flags for COMMAND, with spaces between them. `no_auth` and `no_multi` take effect."""
     keys: tuple[int, int, int] = (0, 0, 0)
@@ -64,6 +75,8 @@ class Client(Protocol):
     subscriptions: int
     is_in_batch: bool
     """Whether EXEC is running the command, which then must not wait for messages."""
+    bundle: Bundle | None
+    """The commit that EXEC is preparing. A `Later` that depends on it is asked only if it succeeds."""
 
     @property
     def session(self) -> Session:

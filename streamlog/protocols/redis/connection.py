@@ -16,7 +16,7 @@ from functools import partial
 from typing import Final, cast
 
 from replication.ports import ByteStream, Service
-from streamlog.messaging.session import STOPPING, Session
+from streamlog.messaging.session import STOPPING, Bundle, Session
 from streamlog.model.cluster_version import STREAMS
 from streamlog.model.errors import UNAUTHENTICATED, Reason, StreamlogError
 from streamlog.protocols.connections import Connections
@@ -26,7 +26,7 @@ from streamlog.protocols.messaging.output import Output
 from streamlog.protocols.messaging.resources import Holding, Resources
 from streamlog.protocols.messaging.service import service_of
 from streamlog.protocols.redis import resp, table
-from streamlog.protocols.redis.batches import NOT_QUEUED, Batch
+from streamlog.protocols.redis.batches import NOT_QUEUED, PUBLISH, Batch, Queued, steps_of
 from streamlog.protocols.redis.commands import Client, Command, Later, StateT
 from streamlog.protocols.redis.resp import RedisError, Reply
 
@@ -62,6 +62,7 @@ class RedisConnection(Connection[RedisError]):
         self._pipeline, self._owed_bytes, self._work = "", 0, 0
         self._source: Callable[[], None] | None = None
         self.is_in_batch = self._has_used_secret = False
+        self.bundle: Bundle | None = None
         self.version, self.subscriptions = 2, 0
         self.details = {"protocol": "Redis RESP2", "name": "", "client": ""}
 
@@ -125,19 +126,22 @@ class RedisConnection(Connection[RedisError]):
         if command.pipeline != self._pipeline:
             await self._send_owed()
             self._pipeline = command.pipeline
-        try:
-            if command.pipeline and not self.session.flow.may_publish:
-                await self._send_owed()
-                await self.session.flow.until_may_publish()
-            if self._end is not None:
-                raise HangUp
-            reply = await command.run(self, arguments)
-        except (RedisError, StreamlogError) as error:
-            reply = RedisError.of(error)
+        if command.pipeline and not self.session.flow.may_publish:
+            await self._send_owed()
+            await self.session.flow.until_may_publish()
+        reply = await self._reply_to(command, arguments)
         self._owed.append(reply)
         self._owed_bytes += sum(map(len, arguments)) + resp.ARGUMENT_BYTES * len(arguments)
         if not command.pipeline or len(self._owed) >= OWED_MAX or self._owed_bytes > OWED_BYTES_MAX:
             await self._send_owed()
+
+    async def _reply_to(self, command: Command, arguments: list[bytes]) -> Reply | Later:
+        if self._end is not None:
+            raise HangUp
+        try:
+            return await command.run(self, arguments)
+        except (RedisError, StreamlogError) as error:
+            return RedisError.of(error)
 
     async def _send_owed(self) -> None:
         owed, self._owed, self._owed_bytes = self._owed, [], 0
@@ -194,15 +198,44 @@ class RedisConnection(Connection[RedisError]):
         if not await self._stream.fill(BLOCKED_INPUT_BYTES):
             self.end(HangUp())
 
-    async def run_batch(self, commands: list[tuple[str, list[bytes]]]) -> None:
+    async def run_batch(self, commands: list[Queued]) -> None:
         self._output.add(b"*%d\r\n" % len(commands))
         self.is_in_batch = True
-        for name, arguments in commands:
-            await self._begin(self.commands[name], arguments)
-            await self._take_turns()
+        for step in steps_of(commands, self.commands):
+            if len(step) > 1 and (bundle := Bundle(self.session)).is_atomic:
+                await self._commit(bundle, step)
+                continue
+            for name, arguments in step:
+                await self._begin(self.commands[name], arguments)
+                await self._take_turns()
         await self._send_owed()
         self.is_in_batch = False
         self._output.pull(self._pull)
+
+    async def _commit(self, bundle: Bundle, step: list[Queued]) -> None:
+        """Run commands as one transaction. As in Redis, one that is invalid does not stop the others."""
+        await self._send_owed()
+        await self.session.flow.until_may_publish()
+        self.bundle, failure = bundle, None
+        replies: list[Reply | Later] = []
+        for name, arguments in step:
+            replies.append(
+                None if name == PUBLISH else await self._reply_to(self.commands[name], arguments)
+            )
+            await self._take_turns()
+        self.bundle = None
+        try:
+            await bundle.store()
+        except StreamlogError as error:
+            failure = RedisError.of(error)
+        for (name, arguments), reply in zip(step, replies, strict=True):
+            if failure and (name == PUBLISH or isinstance(reply, Later)):
+                self._owed.append(failure)
+            elif name == PUBLISH:
+                await self._begin(self.commands[name], arguments)
+            else:
+                self._owed.append(reply)
+        await self._send_owed()
 
     def pull(self, source: Callable[[], None]) -> None:
         self._source = source
@@ -263,7 +296,7 @@ class RedisConnection(Connection[RedisError]):
     # The base class calls these methods.
 
     def _release(self) -> None:
-        self._owed, self._source, self.subscriptions = [], None, 0
+        self._owed, self._source, self.bundle, self.subscriptions = [], None, None, 0
         while self._states:
             if close := getattr(self._states.popitem()[1], "close", None):
                 close()

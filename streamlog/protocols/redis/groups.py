@@ -219,10 +219,15 @@ async def _claim(client: Client, words: list[bytes]) -> Reply:
     return _entries(found, ids_only=claim.ids_only)
 
 
-async def _acknowledge(client: Client, words: list[bytes]) -> Later:
+async def _acknowledge(client: Client, words: list[bytes]) -> Later | int:
     """Begin at once, so that pipelined acknowledgements share a commit."""
     group, ids = _group(client, *words[:2]), list(map(parse_id, words[2:]))
-
+    if client.bundle:
+        try:
+            return Later.of(await group.acknowledge_in(client.bundle, ids))
+        except NoGroup:
+            await find_stream(client, words[0], "look at")  # The key may be that of a list.
+            return 0
     replies: list[Reply] = [RedisError("ERR the node is stopping")]
 
     async def work() -> None:
@@ -303,7 +308,9 @@ COMMANDS: Final = {
         -7,
         flags="write blocking movablekeys",
     ),
-    "xack": Command(_acknowledge, -4, pipeline="xack", flags="write", keys=(1, 1, 1)),
+    "xack": Command(
+        _acknowledge, -4, pipeline="xack", is_transactional=True, flags="write", keys=(1, 1, 1)
+    ),
     "xclaim": Command(_or_else(_claim, _NEITHER), -6, flags="write", keys=(1, 1, 1)),
     "xautoclaim": Command(_or_else(_auto_claim, _NEITHER), -6, flags="write", keys=(1, 1, 1)),
     "xpending": Command(_or_else(_pending, _NEITHER), -3, flags="readonly", keys=(1, 1, 1)),

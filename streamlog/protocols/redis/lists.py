@@ -45,6 +45,8 @@ async def _list(client: Client, key: bytes, verb: str) -> str:
 
 async def _push(end: End, client: Client, arguments: list[bytes]) -> Later:
     name = await _list(client, arguments[0], "send to")
+    if client.bundle and (lists := client.session.lists).may_join(name):
+        return Later.of(await lists.push_in(client.bundle, name, end, arguments[1:]))
     length = await client.session.lists.push(name, end, arguments[1:])
     return Later(lambda: length)
 
@@ -126,8 +128,8 @@ async def _range(client: Client, arguments: list[bytes]) -> Reply:
 _write = partial(Command, flags="write", keys=(1, 1, 1))
 _block = partial(Command, flags="write blocking", keys=(1, -2, 1))
 COMMANDS: Final = {
-    "lpush": _write(partial(_push, "left"), -3, pipeline="push"),
-    "rpush": _write(partial(_push, "right"), -3, pipeline="push"),
+    "lpush": _write(partial(_push, "left"), -3, pipeline="push", is_transactional=True),
+    "rpush": _write(partial(_push, "right"), -3, pipeline="push", is_transactional=True),
     "lpushx": _write(partial(_push_if_exists, "left"), -3),
     "rpushx": _write(partial(_push_if_exists, "right"), -3),
     "lpop": _write(partial(_pop, "left"), -2),

@@ -73,7 +73,8 @@ async def find_stream(client: Client, key: bytes, verb: str) -> Stream | None:
 
 
 async def _check_no_list(client: Client, key: bytes) -> None:
-    if await client.session.lists.exists(key):
+    is_pushed = client.bundle and client.bundle.has_queue(key.decode(errors="replace"))
+    if is_pushed or await client.session.lists.exists(key):
         raise RedisError(WRONG_TYPE)
 
 
@@ -126,7 +127,9 @@ async def _add(client: Client, words: list[bytes]) -> Later | None:
         raise wrong_arity("xadd")
     if (stream := await find_stream(client, key, "send to")) is None and not may_create:
         return None
-    added = await streams.add(key, stream, rest[1:], trim, may_create=may_create)
+    added = await streams.add(
+        key, stream, rest[1:], trim, may_create=may_create, bundle=client.bundle
+    )
 
     async def result() -> Reply:
         if not isinstance(outcome := await added, StreamlogError):
@@ -254,7 +257,7 @@ async def _describe(client: Client, words: list[bytes]) -> Reply:
 _KEY: Final = (1, 1, 1)
 _NO_XDEL: Final = "XDEL is not supported, because a stream is a log: use XTRIM or XADD with MAXLEN"
 COMMANDS: Final = {
-    "xadd": Command(_add, -5, pipeline="xadd", flags="write", keys=_KEY),
+    "xadd": Command(_add, -5, pipeline="xadd", is_transactional=True, flags="write", keys=_KEY),
     "xtrim": Command(_trim, -4, flags="write", keys=_KEY),
     "xdel": Command(partial(_refuse, _NO_XDEL), -3, flags="write", keys=_KEY),
     "xrange": Command(_range, -4, flags="readonly", keys=_KEY),

@@ -284,7 +284,7 @@ class Dispatcher:
 
     def drop_messages(self, ids: range) -> int:
         """Close those of these messages that are open, and return their number."""
-        return self.drop([first for first, _, row in self._rows(ids) if row is not None])
+        return self.drop([first for first, _, row in self.rows_of(ids) if row is not None])
 
     def drop_waiting(self, partition: PartitionId, start: int) -> int:
         """Drop the messages below the log's start that no worker has, and return their number."""
@@ -367,7 +367,7 @@ class Dispatcher:
         """Apply a worker's settlement of one lease, and return the result for each message."""
         results: list[pb.SettleResult] = []
         is_ack = how.disposition == pb.DISPOSITION_ACK
-        for id_, length, row in self._rows(ids):
+        for id_, length, row in self.rows_of(ids):
             if (result := self._claim(row, lease, is_late_ok=is_ack)) == pb.SETTLE_RESULT_OK:
                 self._settle(range(id_, id_ + length), how, now)
             results += [result] * length
@@ -376,7 +376,7 @@ class Dispatcher:
     def take_over(self, ids: range, lease: int, lessee: Lessee, now: Now) -> list[pb.SettleResult]:
         """Take note that a reconnected worker holds these leases, and return their results."""
         results: list[pb.SettleResult] = []
-        for id_, length, row in self._rows(ids):
+        for id_, length, row in self.rows_of(ids):
             result = self._claim(row, lease, is_late_ok=False)
             if result == pb.SETTLE_RESULT_OK and (lessee.session or id_ in self.open.sessions):
                 self.open.sessions.pop(id_, None)
@@ -417,7 +417,7 @@ class Dispatcher:
         self.open.put(id_, Delivery(LEASED, 0, EARLY_LEASE, now.wall_ms))
         self._wait(id_, LEASED, max(0, ceil(until_ms - now.monotonic_ms)), now)
 
-    def _rows(self, ids: range) -> Iterator[tuple[int, int, int | None]]:
+    def rows_of(self, ids: range) -> Iterator[tuple[int, int, int | None]]:
         """Give these messages rows of their own, and yield the id, length and row of each.
 
         A message that is not open has the length 1 and the row None.

@@ -127,6 +127,10 @@ class Pending:
     def __contains__(self, id_: Id) -> bool:
         return id_[1] in self._index.rows and self.message(id_).timestamp_ms == id_[0]
 
+    def row_of(self, id_: Id) -> int | None:
+        """Return the message id of an entry, or None if it is not pending."""
+        return self._index.rows[id_[1]] if id_ in self else None
+
     def message(self, id_: Id) -> Message:
         """Return the row of a pending entry."""
         return self._open.messages[self._index.rows[id_[1]]]

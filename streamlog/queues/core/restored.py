@@ -7,7 +7,15 @@ from copy import deepcopy
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.queue import PRIORITIES
 from streamlog.queues.core.definition import check_queue_name, checked
-from streamlog.queues.core.state import DEAD, LEASED, READY, SENDING, Delivery, Message
+from streamlog.queues.core.state import (
+    DEAD,
+    IN_TRANSACTION,
+    LEASED,
+    READY,
+    SENDING,
+    Delivery,
+    Message,
+)
 from streamlog.queues.v1.queues_pb2 import Cursor, QueueChange
 
 
@@ -15,13 +23,17 @@ def restored_queue(saved: QueueChange) -> QueueChange:
     """Return the first change of a queue that has the saved messages, and no workers.
 
     A message that was leased is ready again, and that delivery does not count as an attempt. A
-    message with a holder stays pending. Raises StreamlogError if the state is not valid.
+    message with a holder stays pending, and an unfinished transaction is aborted. Raises
+    StreamlogError if the state is not valid.
     """
     check_queue_name(saved.head.name)
     checked(saved.definition)
-    _check_columns(saved)
     change = deepcopy(saved)
+    holders = [each * (each != IN_TRANSACTION) for each in saved.deliveries.holder]
+    change.deliveries.holder[:] = holders if any(holders) else []
+    _check_columns(change)
     change.head.revision = 1
+    change.ClearField("staged")
     change.ClearField("session_locks")
     for name in ("outbox", "reservation", "recipients", "recovery_epochs"):
         change.head.ClearField(name)

@@ -40,6 +40,8 @@ SENDING: Final = 4
 
 EARLY_LEASE: Final = 1
 """The number of a lease that a reservation allowed. Revision 1 creates a queue, and leases nothing."""
+IN_TRANSACTION: Final = 1 << 62
+"""The holder of a message that an unfinished transaction has acknowledged (`core.staging`)."""
 
 
 def key_of(partition: PartitionId) -> str:
@@ -98,7 +100,7 @@ class Delivery(NamedTuple):
     duration_ms: int = 0
     error: str = ""
     holder: int = 0
-    """The id of the holder for which the message is pending (`core.pending`), or 0."""
+    """The id of the holder for which the message is pending (`core.pending`), IN_TRANSACTION or 0."""
 
 
 class Holder(NamedTuple):
@@ -128,6 +130,7 @@ class Postponed(NamedTuple):
 
 
 Row = TypeVar("Row", Message, Delivery)
+Key = TypeVar("Key", str, int)
 Value = TypeVar("Value", int, bytes)
 Cursors = Mapping[PartitionId, tuple[int, ...]]
 """The next offset to read, for each priority."""
@@ -153,6 +156,7 @@ class QueueState:
     session_locks: Mapping[str, int] = field(default_factory=dict)
     session_states: Mapping[str, bytes] = field(default_factory=dict)
     postponed: Mapping[PartitionId, Sequence[Postponed]] = field(default_factory=dict)
+    staged: Mapping[int, bytes] = field(default_factory=dict)
 
     def first_unfinished(self) -> dict[PartitionId, int]:
         """Return the offset in each partition below which the queue has finished with all records."""
@@ -185,6 +189,7 @@ class QueueState:
         add_holders(change, self.holders)
         change.session_locks.update(self.session_locks)
         change.session_states.update(self.session_states)
+        change.staged.update(self.staged)
         return QueuesSnapshot(queues=[change]).SerializeToString(deterministic=True)
 
 
@@ -321,9 +326,10 @@ def _changed(before: QueueState, change: QueueChange) -> QueueState:
     holders = _changed_holders(before, change) if change.holders else before.holders
     locks = _merged(before.session_locks, change.session_locks)
     states = _merged(before.session_states, change.session_states)
+    staged = _merged(before.staged, change.staged) if change.staged else before.staged
     rows = messages or {}, deliveries or {}  # A dict that was emptied keeps its former size.
     return QueueState(
-        head, definition, cursors, *rows, resolved, owner, holders, locks, states, postponed
+        head, definition, cursors, *rows, resolved, owner, holders, locks, states, postponed, staged
     )
 
 
@@ -340,7 +346,7 @@ def _changed_postponed(
     return after
 
 
-def _merged(before: Mapping[str, Value], changes: Mapping[str, Value]) -> Mapping[str, Value]:
+def _merged(before: Mapping[Key, Value], changes: Mapping[Key, Value]) -> Mapping[Key, Value]:
     """Apply changes, in which an empty value deletes its key."""
     if not changes:
         return before

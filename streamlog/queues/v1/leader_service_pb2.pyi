@@ -117,14 +117,18 @@ class ReadResponse(_message.Message):
     def __init__(self, start: _Optional[int] = ..., end: _Optional[int] = ..., frames: _Optional[bytes] = ..., recoveries: _Optional[_Iterable[int]] = ..., size_bytes: _Optional[int] = ..., has_holes: bool = ..., held_at: _Optional[int] = ..., offset_at_time: _Optional[int] = ...) -> None: ...
 
 class AppendRequest(_message.Message):
-    __slots__ = ("producer_id", "epoch", "records")
+    __slots__ = ("producer_id", "epoch", "records", "transactional_id", "sequence")
     PRODUCER_ID_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
+    TRANSACTIONAL_ID_FIELD_NUMBER: _ClassVar[int]
+    SEQUENCE_FIELD_NUMBER: _ClassVar[int]
     producer_id: int
     epoch: int
     records: _record_pb2.RecordSet
-    def __init__(self, producer_id: _Optional[int] = ..., epoch: _Optional[int] = ..., records: _Optional[_Union[_record_pb2.RecordSet, _Mapping]] = ...) -> None: ...
+    transactional_id: str
+    sequence: int
+    def __init__(self, producer_id: _Optional[int] = ..., epoch: _Optional[int] = ..., records: _Optional[_Union[_record_pb2.RecordSet, _Mapping]] = ..., transactional_id: _Optional[str] = ..., sequence: _Optional[int] = ...) -> None: ...
 
 class AppendResponse(_message.Message):
     __slots__ = ("end", "start", "base_offset", "timestamp_ms")

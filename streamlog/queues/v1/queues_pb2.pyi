@@ -67,6 +67,16 @@ class Holder(_message.Message):
     deleted: bool
     def __init__(self, id: _Optional[int] = ..., name: _Optional[bytes] = ..., seen_at_ms: _Optional[int] = ..., active_at_ms: _Optional[int] = ..., deleted: bool = ...) -> None: ...
 
+class Staged(_message.Message):
+    __slots__ = ("transactional_id", "serial", "bounds")
+    TRANSACTIONAL_ID_FIELD_NUMBER: _ClassVar[int]
+    SERIAL_FIELD_NUMBER: _ClassVar[int]
+    BOUNDS_FIELD_NUMBER: _ClassVar[int]
+    transactional_id: str
+    serial: int
+    bounds: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, transactional_id: _Optional[str] = ..., serial: _Optional[int] = ..., bounds: _Optional[_Iterable[int]] = ...) -> None: ...
+
 class StreamId(_message.Message):
     __slots__ = ("time_ms", "offset")
     TIME_MS_FIELD_NUMBER: _ClassVar[int]
@@ -235,7 +245,7 @@ class QueueHead(_message.Message):
     def __init__(self, name: _Optional[str] = ..., queue_id: _Optional[int] = ..., revision: _Optional[int] = ..., created_at_ms: _Optional[int] = ..., next_message_id: _Optional[int] = ..., totals: _Optional[_Union[_queue_service_pb2.QueueTotals, _Mapping]] = ..., outbox: _Optional[_Union[Outbox, _Mapping]] = ..., recovery_epochs: _Optional[_Mapping[str, int]] = ..., passed_over: _Optional[_Mapping[str, int]] = ..., reservation: _Optional[_Union[Reservation, _Mapping]] = ..., unseen: _Optional[_Mapping[str, bool]] = ..., group: _Optional[_Union[StreamGroup, _Mapping]] = ..., session_bytes: _Optional[int] = ..., session_user: _Optional[str] = ..., recipients: _Optional[_Union[Recipients, _Mapping]] = ...) -> None: ...
 
 class QueueChange(_message.Message):
-    __slots__ = ("head", "definition", "cursors", "opened", "deliveries", "closed", "deleted", "resolved", "owner", "holders", "session_locks", "session_states")
+    __slots__ = ("head", "definition", "cursors", "opened", "deliveries", "closed", "deleted", "resolved", "owner", "holders", "session_locks", "session_states", "staged")
     class SessionLocksEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -250,6 +260,13 @@ class QueueChange(_message.Message):
         key: str
         value: bytes
         def __init__(self, key: _Optional[str] = ..., value: _Optional[bytes] = ...) -> None: ...
+    class StagedEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: int
+        value: bytes
+        def __init__(self, key: _Optional[int] = ..., value: _Optional[bytes] = ...) -> None: ...
     HEAD_FIELD_NUMBER: _ClassVar[int]
     DEFINITION_FIELD_NUMBER: _ClassVar[int]
     CURSORS_FIELD_NUMBER: _ClassVar[int]
@@ -262,6 +279,7 @@ class QueueChange(_message.Message):
     HOLDERS_FIELD_NUMBER: _ClassVar[int]
     SESSION_LOCKS_FIELD_NUMBER: _ClassVar[int]
     SESSION_STATES_FIELD_NUMBER: _ClassVar[int]
+    STAGED_FIELD_NUMBER: _ClassVar[int]
     head: QueueHead
     definition: _queue_service_pb2.QueueDefinition
     cursors: _containers.RepeatedCompositeFieldContainer[Cursor]
@@ -274,7 +292,8 @@ class QueueChange(_message.Message):
     holders: _containers.RepeatedCompositeFieldContainer[Holder]
     session_locks: _containers.ScalarMap[str, int]
     session_states: _containers.ScalarMap[str, bytes]
-    def __init__(self, head: _Optional[_Union[QueueHead, _Mapping]] = ..., definition: _Optional[_Union[_queue_service_pb2.QueueDefinition, _Mapping]] = ..., cursors: _Optional[_Iterable[_Union[Cursor, _Mapping]]] = ..., opened: _Optional[_Union[Messages, _Mapping]] = ..., deliveries: _Optional[_Union[Deliveries, _Mapping]] = ..., closed: _Optional[_Iterable[int]] = ..., deleted: bool = ..., resolved: _Optional[_Iterable[_Union[Resolved, _Mapping]]] = ..., owner: _Optional[_Union[_owner_pb2.Owner, _Mapping]] = ..., holders: _Optional[_Iterable[_Union[Holder, _Mapping]]] = ..., session_locks: _Optional[_Mapping[str, int]] = ..., session_states: _Optional[_Mapping[str, bytes]] = ...) -> None: ...
+    staged: _containers.ScalarMap[int, bytes]
+    def __init__(self, head: _Optional[_Union[QueueHead, _Mapping]] = ..., definition: _Optional[_Union[_queue_service_pb2.QueueDefinition, _Mapping]] = ..., cursors: _Optional[_Iterable[_Union[Cursor, _Mapping]]] = ..., opened: _Optional[_Union[Messages, _Mapping]] = ..., deliveries: _Optional[_Union[Deliveries, _Mapping]] = ..., closed: _Optional[_Iterable[int]] = ..., deleted: bool = ..., resolved: _Optional[_Iterable[_Union[Resolved, _Mapping]]] = ..., owner: _Optional[_Union[_owner_pb2.Owner, _Mapping]] = ..., holders: _Optional[_Iterable[_Union[Holder, _Mapping]]] = ..., session_locks: _Optional[_Mapping[str, int]] = ..., session_states: _Optional[_Mapping[str, bytes]] = ..., staged: _Optional[_Mapping[int, bytes]] = ...) -> None: ...
 
 class QueuesSnapshot(_message.Message):
     __slots__ = ("queues",)

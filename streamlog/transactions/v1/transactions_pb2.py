@@ -22,41 +22,50 @@ _runtime_version.ValidateProtobufRuntimeVersion(
 _sym_db = _symbol_database.Default()
 
 
+from streamlog.queues.v1 import queues_pb2 as streamlog_dot_queues_dot_v1_dot_queues__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n,streamlog/transactions/v1/transactions.proto\x12\x19streamlog.transactions.v1\".\n\x08Producer\x12\x13\n\x0bproducer_id\x18\x01 \x01(\x04\x12\r\n\x05\x65poch\x18\x02 \x01(\r\"5\n\x0eTopicPartition\x12\x10\n\x08topic_id\x18\x01 \x01(\x04\x12\x11\n\tpartition\x18\x02 \x01(\r\"\xf7\x03\n\x05\x45ntry\x12\x18\n\x10transactional_id\x18\x01 \x01(\t\x12\x35\n\x08producer\x18\x02 \x01(\x0b\x32#.streamlog.transactions.v1.Producer\x12\x12\n\ntimeout_ms\x18\x03 \x01(\r\x12\x0c\n\x04user\x18\x04 \x01(\t\x12\x15\n\rchanged_at_ms\x18\x05 \x01(\x12\x12/\n\x05phase\x18\x06 \x01(\x0e\x32 .streamlog.transactions.v1.Phase\x12\x0e\n\x06serial\x18\x07 \x01(\x04\x12\x13\n\x0b\x62\x65gan_at_ms\x18\x08 \x01(\x12\x12\x33\n\x06writer\x18\t \x01(\x0b\x32#.streamlog.transactions.v1.Producer\x12=\n\npartitions\x18\n \x03(\x0b\x32).streamlog.transactions.v1.TopicPartition\x12\x0e\n\x06groups\x18\x0b \x03(\t\x12\x38\n\x0bpredecessor\x18\x0c \x01(\x0b\x32#.streamlog.transactions.v1.Producer\x12\x17\n\x0fwas_interrupted\x18\r \x01(\x08\x12\x37\n\ncommitters\x18\x0e \x03(\x0b\x32#.streamlog.transactions.v1.Producer\"s\n\x08\x45xtended\x12\x18\n\x10transactional_id\x18\x01 \x01(\t\x12=\n\npartitions\x18\x02 \x03(\x0b\x32).streamlog.transactions.v1.TopicPartition\x12\x0e\n\x06groups\x18\x03 \x03(\t\"#\n\x07\x45xpired\x12\x18\n\x10transactional_id\x18\x01 \x01(\t\"\xc0\x01\n\x11TransactionRecord\x12\x31\n\x05\x65ntry\x18\x01 \x01(\x0b\x32 .streamlog.transactions.v1.EntryH\x00\x12\x37\n\x08\x65xtended\x18\x02 \x01(\x0b\x32#.streamlog.transactions.v1.ExtendedH\x00\x12\x35\n\x07\x65xpired\x18\x03 \x01(\x0b\x32\".streamlog.transactions.v1.ExpiredH\x00\x42\x08\n\x06record\"`\n\x13TransactionSnapshot\x12\x16\n\x0e\x66ormat_version\x18\x01 \x01(\r\x12\x31\n\x07\x65ntries\x18\x02 \x03(\x0b\x32 .streamlog.transactions.v1.Entry\"\xd1\x01\n\x0bJoinRequest\x12\x18\n\x10transactional_id\x18\x01 \x01(\t\x12\x35\n\x08producer\x18\x02 \x01(\x0b\x32#.streamlog.transactions.v1.Producer\x12=\n\npartitions\x18\x03 \x03(\x0b\x32).streamlog.transactions.v1.TopicPartition\x12\x0e\n\x06groups\x18\x04 \x03(\t\x12\x0b\n\x03\x61\x64\x64\x18\x05 \x01(\x08\x12\x15\n\rmarked_serial\x18\x06 \x01(\x04\"\x1e\n\x0cJoinResponse\x12\x0e\n\x06serial\x18\x01 \x01(\x04\"V\n\rMarkerRequest\x12\x13\n\x0bproducer_id\x18\x01 \x01(\x04\x12\x0e\n\x06serial\x18\x02 \x01(\x04\x12\x11\n\tcommitted\x18\x03 \x01(\x08\x12\r\n\x05group\x18\x04 \x01(\t\"\x10\n\x0eMarkerResponse\"O\n\x0e\x41\x62\x61ndonRequest\x12\x18\n\x10transactional_id\x18\x01 \x01(\t\x12\x13\n\x0bproducer_id\x18\x02 \x01(\x04\x12\x0e\n\x06serial\x18\x03 \x01(\x04\";\n\x0f\x41\x62\x61ndonResponse\x12\x12\n\nis_unknown\x18\x01 \x01(\x08\x12\x14\n\x0cis_committed\x18\x02 \x01(\x08*\x91\x01\n\x05Phase\x12\x15\n\x11PHASE_UNSPECIFIED\x10\x00\x12\x0f\n\x0bPHASE_EMPTY\x10\x01\x12\x0e\n\nPHASE_OPEN\x10\x02\x12\x14\n\x10PHASE_COMMITTING\x10\x03\x12\x12\n\x0ePHASE_ABORTING\x10\x04\x12\x13\n\x0fPHASE_COMMITTED\x10\x05\x12\x11\n\rPHASE_ABORTED\x10\x06\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n,streamlog/transactions/v1/transactions.proto\x12\x19streamlog.transactions.v1\x1a streamlog/queues/v1/queues.proto\".\n\x08Producer\x12\x13\n\x0bproducer_id\x18\x01 \x01(\x04\x12\r\n\x05\x65poch\x18\x02 \x01(\r\"5\n\x0eTopicPartition\x12\x10\n\x08topic_id\x18\x01 \x01(\x04\x12\x11\n\tpartition\x18\x02 \x01(\r\"\xf7\x03\n\x05\x45ntry\x12\x18\n\x10transactional_id\x18\x01 \x01(\t\x12\x35\n\x08producer\x18\x02 \x01(\x0b\x32#.streamlog.transactions.v1.Producer\x12\x12\n\ntimeout_ms\x18\x03 \x01(\r\x12\x0c\n\x04user\x18\x04 \x01(\t\x12\x15\n\rchanged_at_ms\x18\x05 \x01(\x12\x12/\n\x05phase\x18\x06 \x01(\x0e\x32 .streamlog.transactions.v1.Phase\x12\x0e\n\x06serial\x18\x07 \x01(\x04\x12\x13\n\x0b\x62\x65gan_at_ms\x18\x08 \x01(\x12\x12\x33\n\x06writer\x18\t \x01(\x0b\x32#.streamlog.transactions.v1.Producer\x12=\n\npartitions\x18\n \x03(\x0b\x32).streamlog.transactions.v1.TopicPartition\x12\x0e\n\x06groups\x18\x0b \x03(\t\x12\x38\n\x0bpredecessor\x18\x0c \x01(\x0b\x32#.streamlog.transactions.v1.Producer\x12\x17\n\x0fwas_interrupted\x18\r \x01(\x08\x12\x37\n\ncommitters\x18\x0e \x03(\x0b\x32#.streamlog.transactions.v1.Producer\"s\n\x08\x45xtended\x12\x18\n\x10transactional_id\x18\x01 \x01(\t\x12=\n\npartitions\x18\x02 \x03(\x0b\x32).streamlog.transactions.v1.TopicPartition\x12\x0e\n\x06groups\x18\x03 \x03(\t\"#\n\x07\x45xpired\x12\x18\n\x10transactional_id\x18\x01 \x01(\t\"\xc0\x01\n\x11TransactionRecord\x12\x31\n\x05\x65ntry\x18\x01 \x01(\x0b\x32 .streamlog.transactions.v1.EntryH\x00\x12\x37\n\x08\x65xtended\x18\x02 \x01(\x0b\x32#.streamlog.transactions.v1.ExtendedH\x00\x12\x35\n\x07\x65xpired\x18\x03 \x01(\x0b\x32\".streamlog.transactions.v1.ExpiredH\x00\x42\x08\n\x06record\"`\n\x13TransactionSnapshot\x12\x16\n\x0e\x66ormat_version\x18\x01 \x01(\r\x12\x31\n\x07\x65ntries\x18\x02 \x03(\x0b\x32 .streamlog.transactions.v1.Entry\"\xd1\x01\n\x0bJoinRequest\x12\x18\n\x10transactional_id\x18\x01 \x01(\t\x12\x35\n\x08producer\x18\x02 \x01(\x0b\x32#.streamlog.transactions.v1.Producer\x12=\n\npartitions\x18\x03 \x03(\x0b\x32).streamlog.transactions.v1.TopicPartition\x12\x0e\n\x06groups\x18\x04 \x03(\t\x12\x0b\n\x03\x61\x64\x64\x18\x05 \x01(\x08\x12\x15\n\rmarked_serial\x18\x06 \x01(\x04\"\x1e\n\x0cJoinResponse\x12\x0e\n\x06serial\x18\x01 \x01(\x04\"V\n\rMarkerRequest\x12\x13\n\x0bproducer_id\x18\x01 \x01(\x04\x12\x0e\n\x06serial\x18\x02 \x01(\x04\x12\x11\n\tcommitted\x18\x03 \x01(\x08\x12\r\n\x05group\x18\x04 \x01(\t\"\x10\n\x0eMarkerResponse\"O\n\x0e\x41\x62\x61ndonRequest\x12\x18\n\x10transactional_id\x18\x01 \x01(\t\x12\x13\n\x0bproducer_id\x18\x02 \x01(\x04\x12\x0e\n\x06serial\x18\x03 \x01(\x04\";\n\x0f\x41\x62\x61ndonResponse\x12\x12\n\nis_unknown\x18\x01 \x01(\x08\x12\x14\n\x0cis_committed\x18\x02 \x01(\x08\"Y\n\x06Writer\x12\x18\n\x10transactional_id\x18\x01 \x01(\t\x12\x35\n\x08producer\x18\x02 \x01(\x0b\x32#.streamlog.transactions.v1.Producer\"<\n\x0c\x42\x65ginRequest\x12\x18\n\x10transactional_id\x18\x01 \x01(\t\x12\x12\n\ntimeout_ms\x18\x02 \x01(\r\"\x98\x01\n\x12\x41\x63knowledgeRequest\x12\x31\n\x06writer\x18\x01 \x01(\x0b\x32!.streamlog.transactions.v1.Writer\x12\r\n\x05queue\x18\x02 \x01(\t\x12\x10\n\x08receipts\x18\x03 \x03(\x0c\x12.\n\x07\x65ntries\x18\x04 \x03(\x0b\x32\x1d.streamlog.queues.v1.StreamId\"+\n\x13\x41\x63knowledgeResponse\x12\x14\n\x0cwere_pending\x18\x01 \x03(\x08*\x91\x01\n\x05Phase\x12\x15\n\x11PHASE_UNSPECIFIED\x10\x00\x12\x0f\n\x0bPHASE_EMPTY\x10\x01\x12\x0e\n\nPHASE_OPEN\x10\x02\x12\x14\n\x10PHASE_COMMITTING\x10\x03\x12\x12\n\x0ePHASE_ABORTING\x10\x04\x12\x13\n\x0fPHASE_COMMITTED\x10\x05\x12\x11\n\rPHASE_ABORTED\x10\x06\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'streamlog.transactions.v1.transactions_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_PHASE']._serialized_start=1624
-  _globals['_PHASE']._serialized_end=1769
-  _globals['_PRODUCER']._serialized_start=75
-  _globals['_PRODUCER']._serialized_end=121
-  _globals['_TOPICPARTITION']._serialized_start=123
-  _globals['_TOPICPARTITION']._serialized_end=176
-  _globals['_ENTRY']._serialized_start=179
-  _globals['_ENTRY']._serialized_end=682
-  _globals['_EXTENDED']._serialized_start=684
-  _globals['_EXTENDED']._serialized_end=799
-  _globals['_EXPIRED']._serialized_start=801
-  _globals['_EXPIRED']._serialized_end=836
-  _globals['_TRANSACTIONRECORD']._serialized_start=839
-  _globals['_TRANSACTIONRECORD']._serialized_end=1031
-  _globals['_TRANSACTIONSNAPSHOT']._serialized_start=1033
-  _globals['_TRANSACTIONSNAPSHOT']._serialized_end=1129
-  _globals['_JOINREQUEST']._serialized_start=1132
-  _globals['_JOINREQUEST']._serialized_end=1341
-  _globals['_JOINRESPONSE']._serialized_start=1343
-  _globals['_JOINRESPONSE']._serialized_end=1373
-  _globals['_MARKERREQUEST']._serialized_start=1375
-  _globals['_MARKERREQUEST']._serialized_end=1461
-  _globals['_MARKERRESPONSE']._serialized_start=1463
-  _globals['_MARKERRESPONSE']._serialized_end=1479
-  _globals['_ABANDONREQUEST']._serialized_start=1481
-  _globals['_ABANDONREQUEST']._serialized_end=1560
-  _globals['_ABANDONRESPONSE']._serialized_start=1562
-  _globals['_ABANDONRESPONSE']._serialized_end=1621
+  _globals['_PHASE']._serialized_start=2011
+  _globals['_PHASE']._serialized_end=2156
+  _globals['_PRODUCER']._serialized_start=109
+  _globals['_PRODUCER']._serialized_end=155
+  _globals['_TOPICPARTITION']._serialized_start=157
+  _globals['_TOPICPARTITION']._serialized_end=210
+  _globals['_ENTRY']._serialized_start=213
+  _globals['_ENTRY']._serialized_end=716
+  _globals['_EXTENDED']._serialized_start=718
+  _globals['_EXTENDED']._serialized_end=833
+  _globals['_EXPIRED']._serialized_start=835
+  _globals['_EXPIRED']._serialized_end=870
+  _globals['_TRANSACTIONRECORD']._serialized_start=873
+  _globals['_TRANSACTIONRECORD']._serialized_end=1065
+  _globals['_TRANSACTIONSNAPSHOT']._serialized_start=1067
+  _globals['_TRANSACTIONSNAPSHOT']._serialized_end=1163
+  _globals['_JOINREQUEST']._serialized_start=1166
+  _globals['_JOINREQUEST']._serialized_end=1375
+  _globals['_JOINRESPONSE']._serialized_start=1377
+  _globals['_JOINRESPONSE']._serialized_end=1407
+  _globals['_MARKERREQUEST']._serialized_start=1409
+  _globals['_MARKERREQUEST']._serialized_end=1495
+  _globals['_MARKERRESPONSE']._serialized_start=1497
+  _globals['_MARKERRESPONSE']._serialized_end=1513
+  _globals['_ABANDONREQUEST']._serialized_start=1515
+  _globals['_ABANDONREQUEST']._serialized_end=1594
+  _globals['_ABANDONRESPONSE']._serialized_start=1596
+  _globals['_ABANDONRESPONSE']._serialized_end=1655
+  _globals['_WRITER']._serialized_start=1657
+  _globals['_WRITER']._serialized_end=1746
+  _globals['_BEGINREQUEST']._serialized_start=1748
+  _globals['_BEGINREQUEST']._serialized_end=1808
+  _globals['_ACKNOWLEDGEREQUEST']._serialized_start=1811
+  _globals['_ACKNOWLEDGEREQUEST']._serialized_end=1963
+  _globals['_ACKNOWLEDGERESPONSE']._serialized_start=1965
+  _globals['_ACKNOWLEDGERESPONSE']._serialized_end=2008
 # @@protoc_insertion_point(module_scope)

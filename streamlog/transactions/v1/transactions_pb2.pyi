@@ -1,3 +1,4 @@
+from streamlog.queues.v1 import queues_pb2 as _queues_pb2
 from google.protobuf.internal import containers as _containers
 from google.protobuf.internal import enum_type_wrapper as _enum_type_wrapper
 from google.protobuf import descriptor as _descriptor
@@ -160,3 +161,37 @@ class AbandonResponse(_message.Message):
     is_unknown: bool
     is_committed: bool
     def __init__(self, is_unknown: bool = ..., is_committed: bool = ...) -> None: ...
+
+class Writer(_message.Message):
+    __slots__ = ("transactional_id", "producer")
+    TRANSACTIONAL_ID_FIELD_NUMBER: _ClassVar[int]
+    PRODUCER_FIELD_NUMBER: _ClassVar[int]
+    transactional_id: str
+    producer: Producer
+    def __init__(self, transactional_id: _Optional[str] = ..., producer: _Optional[_Union[Producer, _Mapping]] = ...) -> None: ...
+
+class BeginRequest(_message.Message):
+    __slots__ = ("transactional_id", "timeout_ms")
+    TRANSACTIONAL_ID_FIELD_NUMBER: _ClassVar[int]
+    TIMEOUT_MS_FIELD_NUMBER: _ClassVar[int]
+    transactional_id: str
+    timeout_ms: int
+    def __init__(self, transactional_id: _Optional[str] = ..., timeout_ms: _Optional[int] = ...) -> None: ...
+
+class AcknowledgeRequest(_message.Message):
+    __slots__ = ("writer", "queue", "receipts", "entries")
+    WRITER_FIELD_NUMBER: _ClassVar[int]
+    QUEUE_FIELD_NUMBER: _ClassVar[int]
+    RECEIPTS_FIELD_NUMBER: _ClassVar[int]
+    ENTRIES_FIELD_NUMBER: _ClassVar[int]
+    writer: Writer
+    queue: str
+    receipts: _containers.RepeatedScalarFieldContainer[bytes]
+    entries: _containers.RepeatedCompositeFieldContainer[_queues_pb2.StreamId]
+    def __init__(self, writer: _Optional[_Union[Writer, _Mapping]] = ..., queue: _Optional[str] = ..., receipts: _Optional[_Iterable[bytes]] = ..., entries: _Optional[_Iterable[_Union[_queues_pb2.StreamId, _Mapping]]] = ...) -> None: ...
+
+class AcknowledgeResponse(_message.Message):
+    __slots__ = ("were_pending",)
+    WERE_PENDING_FIELD_NUMBER: _ClassVar[int]
+    were_pending: _containers.RepeatedScalarFieldContainer[bool]
+    def __init__(self, were_pending: _Optional[_Iterable[bool]] = ...) -> None: ...

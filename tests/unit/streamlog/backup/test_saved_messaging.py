@@ -5,6 +5,7 @@ import asyncio
 import pytest
 
 from jepsen_like.sim.ports.scheduler import silence
+from streamlog.backup.cuts import Cuts
 from streamlog.backup.v1.backup_service_pb2 import RestoreStateRequest, RestoreStateResponse
 from streamlog.backup.v1.state_pb2 import State
 from streamlog.client import ClientError
@@ -18,6 +19,7 @@ from streamlog.queues.trim_holds import HOLD_S
 from tests.support.cluster_versions import release_with
 from tests.support.simulated.backup_world import BackupWorld
 from tests.support.simulated.messaging_world import Client, MessagingWorld
+from tests.unit.streamlog.messaging.test_bundle import begin, commit, hold_commits
 
 TOPIC = "mq.default.q"
 
@@ -248,3 +250,27 @@ def test_message_sessions_get_back_their_states_but_not_their_locks(world, make_
     client = target.session()
     assert client.do(client.accept().state) == state
     assert [(each.body, each.failures) for each in client.take()] == [(b"m", 0)]
+
+
+@pytest.mark.parametrize("moment", ["before the pause", "undecided"])
+def test_a_backup_has_a_commit_with_its_acknowledgement_or_neither(
+    world, client, make_world, monkeypatch, moment
+):
+    client.queue("r")
+    client.do(commit, client, "r", acknowledged=[client.get()])
+    taken, between = [client.get()], Cuts._between_commits
+    if moment == "undecided":
+        held = hold_commits(monkeypatch)
+        begin(client, 1, "r", acknowledged=taken)
+        world.wait(lambda: len(held) > 1)
+
+    async def after_a_commit(*arguments):
+        if moment == "before the pause" and taken:
+            await commit(client, "r", acknowledged=[taken.pop()])
+        return await between(*arguments)
+
+    monkeypatch.setattr(Cuts, "_between_commits", after_a_commit)
+    world.save()
+    (target := make_world(source=world)).restore()
+    expected = ([b"b"], [b"r"]) if moment == "undecided" else ([], [b"r", b"r"])
+    assert (target.session().drain(), target.session().drain("r")) == expected

@@ -91,7 +91,7 @@ def test_a_blocked_read_survives_creation_deletion_and_failover(world):
 
 @three_nodes
 def test_a_batch_that_is_repeated_at_a_new_leader_keeps_its_ids(world, monkeypatch):
-    added, stored, append = add(world.redis(), 1), [], TopicAccess.append_and_locate
+    added, stored, append = add(world.redis(), 1), [], TopicAccess.send
     old = leader(world)
     client = world.redis(node=old % 3 + 1)
 
@@ -99,7 +99,7 @@ def test_a_batch_that_is_repeated_at_a_new_leader_keeps_its_ids(world, monkeypat
         stored.append(await append(*arguments))
         raise unavailable("the answer was lost")
 
-    monkeypatch.setattr(TopicAccess, "append_and_locate", lose_the_answer)
+    monkeypatch.setattr(TopicAccess, "send", lose_the_answer)
     client.write(command("XADD s * a b") * 3)
     world.wait(lambda: stored)
     world.send(b"other", topic="s")
@@ -129,7 +129,7 @@ def test_an_entry_for_a_stream_that_is_deleted_meanwhile_creates_it_again(world,
     def fail(*_):
         raise unavailable("the leader is changing")
 
-    monkeypatch.setattr(TopicAccess, "append_and_locate", fail)
+    monkeypatch.setattr(TopicAccess, "send", fail)
     client.write(command("XADD s NOMKSTREAM * a b"), command("XADD s * c d")).take(0.1)
     world.call("DeleteTopic", world.admin, name="s")
     monkeypatch.undo()

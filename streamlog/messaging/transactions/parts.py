@@ -1,0 +1,199 @@
+"""Stores one destination's share of a commit, which is a *part*.
+
+A part that is alone, and small enough for one step, is stored without a transaction. All methods wait
+through failovers, and raise StreamlogError.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from abc import ABC, abstractmethod
+from collections.abc import Awaitable, Callable, Sequence
+from functools import partial
+
+from streamlog.messaging.core import Core
+from streamlog.messaging.outlets import TopicOutlet, Whole, batches_of
+from streamlog.messaging.v1 import hub_pb2 as pb
+from streamlog.messaging.waiting import retrying
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.messaging.arguments import queue_options
+from streamlog.model.messaging.entries import Binding, Queue
+from streamlog.serving.error_mapping import from_proto
+from streamlog.transactions.v1.transactions_pb2 import AcknowledgeRequest, Writer
+
+
+class PartlyStored(StreamlogError):
+    """A destination has refused messages of a commit whose other parts count."""
+
+    def __init__(self, refusal: StreamlogError) -> None:
+        super().__init__(refusal.reason, f"{refusal.message}; the rest of the transaction counts")
+
+
+class Part(ABC):
+    """What a commit does at one destination."""
+
+    may_refuse = False
+    """Whether refusals are to be expected. Such parts come first, so that the others leave no trace."""
+
+    @property
+    @abstractmethod
+    def is_one_step(self) -> bool:
+        """Whether `store_alone` does all or nothing."""
+
+    @abstractmethod
+    async def store_alone(self) -> None:
+        """Store the part without a transaction."""
+
+    @abstractmethod
+    async def store_in(self, writer: Writer) -> bool:
+        """Add the part to a transaction. Return False if its destination no longer exists."""
+
+    async def finish(self) -> None:  # noqa: B027
+        """Do what follows the commit of the transaction."""
+
+
+class QueuePart(Part):
+    """The messages for a queue. Only a stored queue can take part in a transaction."""
+
+    def __init__(self, core: Core, queue: Queue) -> None:
+        self._destinations, self._queue, self.records = core.destinations, queue, list[bytes]()
+        self.may_refuse = queue_options(queue.arguments).overflow != "drop-head"
+        self.create: Callable[[], Awaitable[Queue]] | None = None
+        """It creates the queue of a list again, which may have ended because it was empty."""
+        self.length = 0
+        """The number of the queue's ready messages after the commit."""
+
+    @property
+    def is_one_step(self) -> bool:
+        # A queue that may refuse messages would store a repeated batch twice.
+        return len(batches_of(self.records)) == 1 and not self.may_refuse
+
+    async def store_alone(self) -> None:
+        for _, batch in batches_of(self.records):
+            while (refusal := await self._put(Whole(batch))) is not None:
+                await self._create_again(refusal)
+
+    async def _put(self, records: Whole) -> StreamlogError | None:
+        link = self._destinations.link(self._queue)
+        answers: asyncio.Queue[tuple[int, StreamlogError | None]] = asyncio.Queue()
+        link.put(
+            records, lambda no: answers.put_nowait((link.length - link.stored_behind, no.get(0)))
+        )
+        self.length, refusal = await answers.get()
+        return refusal
+
+    async def store_in(self, writer: Writer) -> bool:
+        try:
+            for sequence, batch in batches_of(self.records):
+                link = self._destinations.link(self._queue)
+                self.length = await link.store_in(writer, sequence, batch)
+        except StreamlogError as error:
+            if error.reason is Reason.UNKNOWN_QUEUE and not self._queue.ends_when_empty:
+                return False  # The messages have gone with their queue.
+            await self._create_again(error)
+            raise StreamlogError(Reason.INVALID_TRANSACTION_STATE, error.message) from None
+        return True
+
+    async def _create_again(self, refusal: StreamlogError) -> None:
+        if refusal.reason is not Reason.UNKNOWN_QUEUE or self.create is None:
+            raise refusal
+        await asyncio.sleep(0.01)  # This node may not have heard of the deletion yet.
+        self._queue = await retrying(self.create, None)
+
+
+class TopicPart(Part):
+    """The messages for a topic that is bound to an exchange."""
+
+    def __init__(self, core: Core, to: Binding, user: str) -> None:
+        self._destinations, self._to, self._user = core.destinations, to, user
+        self.records: list[bytes] = []
+
+    @property
+    def is_one_step(self) -> bool:
+        return len(self.records) == 1  # A topic may refuse any record, and has several partitions.
+
+    async def store_alone(self) -> None:
+        for _, batch in batches_of(self.records):
+            if refusals := await self._destinations.store(self._to, batch, self._user):
+                raise refusals[min(refusals)]
+
+    async def store_in(self, writer: Writer) -> bool:
+        outlet = self._destinations.outlet(self._to)
+        assert isinstance(outlet, TopicOutlet)
+        await outlet.store_in(writer, self.records)
+        return True
+
+
+class AcknowledgedPart(Part):
+    """The acknowledgements for a native queue."""
+
+    def __init__(self, core: Core, queue: str) -> None:
+        self._send, self.request = core.acknowledgements.send, AcknowledgeRequest(queue=queue)
+        self.were_pending: Sequence[bool] = ()
+        self._entries: set[tuple[int, int]] = set()
+
+    def is_new(self, entry: tuple[int, int]) -> bool:
+        """Return whether this is the first time that the commit names a stream's entry."""
+        count = len(self._entries)
+        self._entries.add(entry)
+        return len(self._entries) > count
+
+    @property
+    def is_one_step(self) -> bool:
+        return not self.request.entries  # A repetition could not tell which were pending.
+
+    async def store_alone(self) -> None:
+        await self._ask()
+
+    async def store_in(self, writer: Writer) -> bool:
+        self.request = AcknowledgeRequest.FromString(self.request.SerializeToString())
+        self.request.writer.CopyFrom(writer)
+        return await self._ask()
+
+    async def _ask(self) -> bool:
+        try:
+            self.were_pending = (
+                await retrying(partial(self._send, self.request), None)
+            ).were_pending
+        except StreamlogError as error:
+            if error.reason is not Reason.UNKNOWN_QUEUE:
+                raise
+            return False
+        return True
+
+
+class HubPart(Part):
+    """The messages for destinations without a log of their own, which the hub keeps and forwards.
+
+    These are subscribers, transient queues, and the schedules of delayed messages.
+    """
+
+    is_one_step = True
+
+    def __init__(self, core: Core, vhost: str, user: str, commit: pb.Commit) -> None:
+        self._uplink, self._vhost, self._user, self._commit = core.uplink, vhost, user, commit
+        self._number = 0
+
+    async def store_alone(self) -> None:
+        operation = pb.Operation(vhost=self._vhost, user=self._user, commit=self._commit)
+        self._number = (await self._ask(operation)).number
+        await self.finish()
+
+    async def store_in(self, writer: Writer) -> bool:
+        request = pb.StageRequest(writer=writer, vhost=self._vhost, user=self._user)
+        request.commit = self._commit.SerializeToString()
+        self._number = (await retrying(partial(self._uplink.stage, request), None)).number
+        return True
+
+    async def finish(self) -> None:
+        try:
+            await retrying(partial(self._ask, pb.Operation(collect=self._number)), None)
+        except StreamlogError as refusal:
+            raise PartlyStored(refusal) from None
+
+    async def _ask(self, operation: pb.Operation) -> pb.Result:
+        answers: asyncio.Queue[pb.Result] = asyncio.Queue()
+        self._uplink.tell(operation, answers.put_nowait)
+        if (result := await answers.get()).HasField("error"):
+            raise from_proto(result.error)
+        return result

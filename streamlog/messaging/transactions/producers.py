@@ -1,0 +1,88 @@
+"""Keeps a node's transactional producers, each of which runs one transaction at a time.
+
+Invariant: a transaction is repeated only after its coordinator has refused to commit it, or without
+having been asked to.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from functools import partial
+from typing import Final
+
+from streamlog.messaging.waiting import retrying
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.internal_topics import OWN_TRANSACTIONS
+from streamlog.transactions.own import TIMEOUT_MS_MAX, OwnTransactions
+from streamlog.transactions.v1.transactions_pb2 import Writer
+
+PRODUCERS_MAX: Final = 128
+"""The most transactions that a node commits at a time. Further ones wait."""
+TIMEOUT_MS: Final = 10_000
+"""For this long, a node that dies during a small commit holds up the queues that it has written to."""
+BYTES_PER_TIMEOUT: Final = 8 << 20
+"""A larger commit gets more time, and so does one that has been interrupted."""
+INTERRUPTED: Final = (
+    Reason.TRANSACTION_TIMED_OUT,
+    Reason.INVALID_TRANSACTION_STATE,
+    Reason.UNKNOWN_TRANSACTIONAL_ID,
+    Reason.PRODUCER_FENCED,
+    Reason.OUT_OF_ORDER_SEQUENCE,
+)
+
+
+@dataclass(slots=True)
+class _Producer:
+    name: str
+    writer: Writer | None = None
+    timeout_ms: int = 0
+
+
+class Producers:
+    """Runs transactions under the ids `__messaging.NODE.NUMBER`."""
+
+    def __init__(self, node_id: int, transactions: OwnTransactions) -> None:
+        self._transactions, self._turns = transactions, asyncio.Semaphore(PRODUCERS_MAX)
+        numbers = reversed(range(PRODUCERS_MAX))
+        self._idle = [_Producer(f"{OWN_TRANSACTIONS}{node_id}.{each}") for each in numbers]
+
+    async def run(self, write: Callable[[Writer], Awaitable[bool]], size_bytes: int) -> None:
+        """Commit what a function writes, however long that takes. Raises its refusal after an abort.
+
+        The function returns whether anything has joined the transaction. It may be called again.
+        """
+        timeout_ms = min(TIMEOUT_MS * (1 + size_bytes // BYTES_PER_TIMEOUT), TIMEOUT_MS_MAX)
+        async with self._turns:
+            producer = self._idle.pop()
+            try:
+                while not await self._attempt(producer, write, timeout_ms):
+                    timeout_ms = min(2 * timeout_ms, TIMEOUT_MS_MAX)
+            finally:
+                self._idle.append(producer)
+
+    async def _attempt(
+        self, producer: _Producer, write: Callable[[Writer], Awaitable[bool]], timeout_ms: int
+    ) -> bool:
+        """Return False if the transaction was interrupted, so that nothing of it counts."""
+        if (writer := producer.writer) is None or producer.timeout_ms != timeout_ms:
+            writer = await self._renew(producer, timeout_ms)
+        producer.writer = None
+        try:
+            if await write(writer):
+                producer.writer = await retrying(partial(self._transactions.commit, writer), None)
+                return True
+        except StreamlogError as error:
+            if error.reason in INTERRUPTED:
+                return False
+            await self._renew(producer, timeout_ms)
+            raise
+        await self._renew(producer, timeout_ms)
+        return True
+
+    async def _renew(self, producer: _Producer, timeout_ms: int) -> Writer:
+        """Get a new instance, which aborts the open transaction and fences its late requests."""
+        writer = await retrying(partial(self._transactions.begin, producer.name, timeout_ms), None)
+        producer.writer, producer.timeout_ms = writer, timeout_ms
+        return writer

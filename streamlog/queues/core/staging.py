@@ -1,0 +1,85 @@
+"""Keeps the acknowledgements of transactions until the queue learns their outcomes (ADR 74).
+
+A *staged* message has a lease that never ends, so no worker gets it. A commit closes it, and an abort
+returns it to the queue. The pending entries of a stream have such leases already, and keep them.
+
+Invariant: at most one transaction commits the acknowledgement of a message. It need not have the
+newest lease, because a failure may have sent the message out again while its first worker went on.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.queues.core.dispatcher import Dispatcher, Now
+from streamlog.queues.core.state import DEAD, DELAYED, IN_TRANSACTION, LEASED, Delivery, QueueState
+from streamlog.queues.v1.queues_pb2 import QueueChange, Staged
+
+
+class Staging:
+    """The staged acknowledgements of one queue. Like the dispatcher, it runs ahead of the log."""
+
+    __slots__ = ("_changed", "_queue", "by_producer")
+
+    def __init__(self, dispatcher: Dispatcher, stored: QueueState) -> None:
+        self._queue = dispatcher
+        self.by_producer = {key: Staged.FromString(data) for key, data in stored.staged.items()}
+        self._changed: dict[int, bytes] = {}
+
+    def add(self, producer_id: int, staged: Staged, ids: Sequence[range], now: Now) -> None:
+        """Stage these messages, unless the transaction has done that before.
+
+        Raises CONDITION_FAILED, and stages nothing, if one of them has been settled by somebody else.
+        """
+        if (known := self.by_producer.get(producer_id)) and known.serial == staged.serial:
+            return
+        self.end(producer_id, staged.serial, now, commit=False)
+        held = self._queue.open
+        if not self._queue.head.HasField("group"):
+            self._check_open(ids)
+            for row in self._rows(ids):
+                before = held.delivery(row)
+                history = max(1, before.attempts), before.lease, before.first_at_ms or now.wall_ms
+                held.put(row, Delivery(LEASED, *history, holder=IN_TRANSACTION))
+                held.sessions.pop(row, None)
+        staged.bounds.extend(bound for each in ids for bound in (each.start, each.stop))
+        self.by_producer[producer_id] = staged
+        self._changed[producer_id] = staged.SerializeToString()
+
+    def _check_open(self, ids: Sequence[range]) -> None:
+        queue = self._queue
+        for _, _, row in [found for each in ids for found in queue.rows_of(each)]:
+            if (
+                row is None
+                or (delivery := queue.open.delivery(row)).phase >= DEAD
+                or delivery.holder
+            ):
+                raise StreamlogError(
+                    Reason.CONDITION_FAILED,
+                    f"a message that the transaction acknowledges has left the queue {queue.head.name},"
+                    " for example because another consumer got it after a failure",
+                )
+
+    def end(self, producer_id: int, serial: int, now: Now, *, commit: bool) -> None:
+        """Apply a transaction's outcome. An earlier one has lost its marker, and is aborted."""
+        if (staged := self.by_producer.get(producer_id)) is None or staged.serial > serial:
+            return
+        queue, held, bounds = self._queue, self._queue.open, staged.bounds
+        del self.by_producer[producer_id]
+        self._changed[producer_id] = b""
+        for row in self._rows(map(range, bounds[::2], bounds[1::2])):
+            if commit and staged.serial == serial:
+                queue.counted["acknowledged"] += queue.drop([row])
+            elif (delivery := held.delivery(row)).holder == IN_TRANSACTION:
+                held.put(row, delivery._replace(phase=DELAYED, holder=0))
+                held.set_timer(row, now.monotonic_ms)
+
+    def _rows(self, ids: Iterable[range]) -> Iterator[int]:
+        return (row for each in ids for _, _, row in self._queue.rows_of(each) if row is not None)
+
+    def add_changes(self, change: QueueChange) -> None:
+        """Move the changes since the last call into the queue's next record."""
+        if self._changed:
+            change.staged.update(self._changed)
+            self._changed = {}

@@ -1,0 +1,101 @@
+"""Makes the acknowledgements of queues part of transactions (ADR 74).
+
+The partition of `__queues` that coordinates a queue joins the transaction. The queue stages the
+acknowledgements (`streamlog.queues.core.staging`), and applies the outcome when the marker arrives.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+from typing import Final
+
+from streamlog.cluster.view import ClusterView
+from streamlog.coordinators.forwarding import Forwarding
+from streamlog.model.cluster_version import QUEUE_TRANSACTIONS
+from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.internal_topics import QUEUES
+from streamlog.partitions.leader_calls import LeaderCalls
+from streamlog.partitions.partition import Partition
+from streamlog.queues.coordinator import QueueCoordinator, QueueCoordinators
+from streamlog.queues.stream_groups.pages import id_from
+from streamlog.queues.v1.queues_pb2 import QueueChange, QueueHead, Staged
+from streamlog.transactions.markers import Unfinished
+from streamlog.transactions.own import OwnTransactions
+from streamlog.transactions.v1 import transactions_pb2 as pb
+
+_METHOD: Final = "AcknowledgeTogether"
+
+
+class Acknowledgements(Forwarding[QueueCoordinator]):
+    """Reaches the queues from any node, and is their `Participant`. It checks no permissions."""
+
+    def __init__(
+        self, view: ClusterView, calls: LeaderCalls, queues: QueueCoordinators, own: OwnTransactions
+    ) -> None:
+        super().__init__("atomic commits", view, calls, queues, QUEUE_TRANSACTIONS)
+        self._own, own.participants[QUEUES] = own, self
+        calls.register(_METHOD, pb.AcknowledgeRequest, self._serve)
+
+    async def send(self, request: pb.AcknowledgeRequest) -> pb.AcknowledgeResponse:
+        """Make one attempt, which may be repeated. Raises StreamlogError."""
+        to = await self._partition_of(request.queue)
+        return await self._calls.call(to, _METHOD, request, pb.AcknowledgeResponse)
+
+    async def _serve(self, at: Partition, request: pb.AcknowledgeRequest) -> pb.AcknowledgeResponse:
+        queue, writer = await self._coordinator(at).queue(request.queue), request.writer
+        ids = await queue.messages_of(request.receipts[:])
+        serial = await self._own.join(at, writer) if request.HasField("writer") else 0
+        rows = [queue.group and queue.group.pending.row_of(id_from(e)) for e in request.entries]
+        ids += [range(row, row + 1) for row in rows if row is not None]
+        try:
+            if serial:
+                staged = Staged(transactional_id=writer.transactional_id, serial=serial)
+                queue.staging.add(writer.producer.producer_id, staged, ids, queue.workers.moment())
+            else:
+                queue.acknowledge(ids)
+        finally:  # A deposed coordinator could refuse for no reason.
+            await queue.workers.commits.wait()
+        return pb.AcknowledgeResponse(were_pending=[row is not None for row in rows])
+
+    async def end(self, at: Partition, marker: pb.MarkerRequest) -> None:
+        coordinator = self._coordinator(at)
+        if not (names := _waiting_for(coordinator, marker)):
+            # This change is refused, but only after a majority has all the earlier ones.
+            await coordinator.execute(QueueChange(head=QueueHead(revision=2)))
+        while names := names or _waiting_for(coordinator, marker):
+            ended = (_end(coordinator, name, marker) for name in names)
+            for failure in await asyncio.gather(*ended, return_exceptions=True):
+                if failure is not None:
+                    raise failure
+            names = []
+
+    def unfinished(self) -> Iterator[Unfinished]:
+        for each in self._coordinators.coordinators():
+            at = each.group.creation.topic_id, each.group.creation.partition
+            for queue in each.leading().running.values() if each.leads else ():
+                for producer_id, staged in queue.staging.by_producer.items():
+                    yield Unfinished(at, staged.transactional_id, producer_id, staged.serial)
+
+
+def _waiting_for(coordinator: QueueCoordinator, marker: pb.MarkerRequest) -> list[str]:
+    """Return the queues that have staged the transaction or an earlier one, committed or not."""
+    key, running = marker.producer_id, coordinator.leading().running.values()
+    found = [(q.name, q.staging.by_producer[key]) for q in running if key in q.staging.by_producer]
+    found += [
+        (name, Staged.FromString(stored.staged[key]))
+        for name, stored in coordinator.state.items()
+        if key in stored.staged
+    ]
+    return sorted({name for name, staged in found if staged.serial <= marker.serial})
+
+
+async def _end(coordinator: QueueCoordinator, name: str, marker: pb.MarkerRequest) -> None:
+    try:
+        queue = await coordinator.queue(name)
+        now = queue.workers.moment()
+        queue.staging.end(marker.producer_id, marker.serial, now, commit=marker.committed)
+        await queue.workers.commits.wait()
+    except StreamlogError as error:
+        if error.reason is not Reason.UNKNOWN_QUEUE:
+            raise

@@ -1,0 +1,103 @@
+"""Lets a node run transactions of its own, on behalf of the clients of message brokers (ADR 74).
+
+The node is a transactional producer like any other, whose writes add themselves to its transaction.
+It reaches the coordinators over the calls between nodes. No method retries.
+"""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from typing import Final
+
+from replication.ports import Clock
+from streamlog.cluster.view import ClusterView
+from streamlog.coordinators.forwarding import Forwarding
+from streamlog.model.cluster_version import QUEUE_TRANSACTIONS
+from streamlog.model.errors import StreamlogError
+from streamlog.partitions.leader_calls import LeaderCalls
+from streamlog.partitions.partition import Partition
+from streamlog.queues.topic_access import TopicAccess
+from streamlog.queues.v1.leader_service_pb2 import AppendRequest
+from streamlog.transactions import markers
+from streamlog.transactions.coordinator import TransactionCoordinator
+from streamlog.transactions.state import Producer
+from streamlog.transactions.transactions import Transactions, Writer
+from streamlog.transactions.v1 import transactions_pb2 as pb
+
+TIMEOUT_MS_MAX: Final = 160_000
+LOST_MS: Final = TIMEOUT_MS_MAX + 20_000
+"""A participant that has waited this long for a marker asks the coordinator about it."""
+_BEGIN, _COMMIT = "BeginOwnTransactions", "CommitOwnTransaction"
+
+
+class OwnTransactions(Forwarding[TransactionCoordinator]):
+    """Sends a node's requests to the coordinators, and answers those of other nodes."""
+
+    def __init__(
+        self,
+        view: ClusterView,
+        calls: LeaderCalls,
+        transactions: Transactions,
+        topic_access: TopicAccess,
+        clock: Clock,
+    ) -> None:
+        super().__init__("atomic commits", view, calls, transactions, QUEUE_TRANSACTIONS)
+        self._writes, self._clock = transactions.writes, clock
+        self.participants = transactions.markers.participants
+        self._seen_ms: dict[markers.Unfinished, float] = {}
+        topic_access.admit = self._admit
+        calls.register(_BEGIN, pb.BeginRequest, self._serve_begin)
+        calls.register(_COMMIT, pb.Writer, self._serve_commit)
+
+    async def begin(self, name: str, timeout_ms: int) -> pb.Writer:
+        """Return a new instance of an id, after aborting the transaction of any earlier one."""
+        request = pb.BeginRequest(transactional_id=name, timeout_ms=timeout_ms)
+        producer = await self._calls.call(
+            await self._partition_of(name), _BEGIN, request, pb.Producer
+        )
+        return pb.Writer(transactional_id=name, producer=producer)
+
+    async def commit(self, writer: pb.Writer) -> pb.Writer:
+        """Commit an instance's transaction, and return the instance for the next one."""
+        to = await self._partition_of(name := writer.transactional_id)
+        producer = await self._calls.call(to, _COMMIT, writer, pb.Producer)
+        return pb.Writer(transactional_id=name, producer=producer)
+
+    async def join(self, at: Partition, writer: pb.Writer) -> int:
+        """Add a participant to a transaction, and return its serial. Stage without waiting."""
+        return await self._writes.join(at, Writer(writer.transactional_id, _instance(writer), True))
+
+    async def end_lost(self) -> None:
+        """End the staged transactions that will get no marker, as after a forced recovery."""
+        now_ms, waiting = self._clock.monotonic_ms(), self.participants.values()
+        found = [each for participant in waiting for each in participant.unfinished()]
+        self._seen_ms = {each: self._seen_ms.get(each, now_ms) for each in found}
+        for to, name, producer_id, serial in [
+            each for each, at_ms in self._seen_ms.items() if now_ms > at_ms + LOST_MS
+        ]:
+            with suppress(StreamlogError):
+                if (answer := await self._writes.abandon(name, producer_id, serial)).is_unknown:
+                    marker = pb.MarkerRequest(
+                        producer_id=producer_id, serial=serial, committed=answer.is_committed
+                    )
+                    await self._calls.call(to, markers.METHOD, marker, pb.MarkerResponse)
+
+    async def _admit(self, partition: Partition, request: AppendRequest) -> None:
+        producer = Producer(request.producer_id, request.epoch)
+        await self._writes.admit(partition, Writer(request.transactional_id, producer, True))
+
+    async def _serve_begin(self, at: Partition, request: pb.BeginRequest) -> pb.Producer:
+        producer = await self._coordinator(at).take_over(
+            request.transactional_id, request.timeout_ms
+        )
+        return pb.Producer(producer_id=producer.producer_id, epoch=producer.epoch)
+
+    async def _serve_commit(self, at: Partition, writer: pb.Writer) -> pb.Producer:
+        producer = await self._coordinator(at).end(
+            writer.transactional_id, _instance(writer), commit=True, new_epoch=True
+        )
+        return pb.Producer(producer_id=producer.producer_id, epoch=producer.epoch)
+
+
+def _instance(writer: pb.Writer) -> Producer:
+    return Producer(writer.producer.producer_id, writer.producer.epoch)

@@ -1,11 +1,11 @@
 """Takes a *cut*: the ends of all partitions and the states of all coordinators, which fit together.
 
-1. Stored queues stop trimming their topics. Scheduled messages are pinned.
+1. Stored queues and the hub stop trimming their topics. Scheduled messages are pinned.
 2. The transaction coordinators pause their commits, and finish the commits that they had decided.
 3. Consumer groups and queues are pinned, and then the partitions with transactions give their bounds.
 4. The coordinators continue, and confirm that their pause was unbroken.
 5. The other partitions give their bounds.
-6. The schemas, the erasures and the messaging catalog are pinned.
+6. The schemas, the erasures and the messaging catalog are pinned, and `__mailboxes` gives its end.
 
 Invariants:
 - Each transaction is committed in all its partitions, groups and queues, or in none.
@@ -42,6 +42,7 @@ from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.internal_topics import (
     CONSUMER_OFFSETS,
     ERASURES,
+    MAILBOXES,
     MESSAGING,
     QUEUES,
     SCHEDULES,
@@ -116,12 +117,22 @@ class Cuts:
         )
         if is_first_use or any(each.has_transactions for each in others.values()):
             raise unavailable("a partition had its first transaction or offset during the cut")
+        earlier = await self._bounds(metadata, _partitions(metadata.topics_by_name.get(MAILBOXES)))
         await pin(await self._cluster.operations.current_metadata(), SCHEMAS, ERASURES, MESSAGING)
+        latest = await self._cluster.operations.current_metadata()
+        mailboxes = latest.topics_by_name.get(MAILBOXES)
+        for at, found in (await self._bounds(latest, _partitions(mailboxes))).items():
+            found.start = (
+                earlier[at].start if at in earlier else 0
+            )  # The pinned chunks may be older.
+            others[at] = found
+        saved = [each for each in metadata.topics.values() if not is_internal(each.name)]
+        topics = _topics([*saved, *filter(None, [mailboxes])], bounds | others)
 
         access = (
             state_pb2.State(access=entries_to_proto([each])) for each in metadata.access.values()
         )
-        for source, pieces in (("topics", _topics(metadata, bounds | others)), ("access", access)):
+        for source, pieces in (("topics", topics), ("access", access)):
             cut.versions[source] = str(cut.cut_id)
             self._pins.add(source, cut.cut_id, pieces)
         return cut
@@ -136,11 +147,11 @@ class Cuts:
         return await self._pins.read(request)
 
     async def hold(self, request: pb.HoldQueuesRequest) -> pb.HoldQueuesResponse:
-        """Begin, renew or end a hold at every coordinator of queues."""
+        """Begin, renew or end a hold at every coordinator of queues, and at the hub."""
         view = self._cluster.view
         if view.topic(MESSAGING):  # Otherwise some nodes may be too old to know the call.
             await _ask_all(
-                _partitions(view.topic(QUEUES)),
+                _partitions(view.topic(QUEUES)) + _partitions(view.topic(MESSAGING)),
                 lambda to: self._calls.call(to, _HOLD, request, Done),
             )
         return pb.HoldQueuesResponse()
@@ -284,14 +295,13 @@ async def _included(metadata: MetadataState, excluded: Sequence[str]) -> list[Pa
     return found
 
 
-def _topics(metadata: MetadataState, bounds: _Bounds) -> Iterator[state_pb2.State]:
-    for name, topic in sorted(metadata.topics_by_name.items()):
-        if not is_internal(name):
-            saved = state_pb2.Topic(
-                name=name,
-                topic_id=topic.topic_id,
-                settings=dict(topic.overrides),
-                replication_factor=len(topic.partitions[0].replicas),
-                partitions=[bounds[each] for each in _partitions(topic) if each in bounds],
-            )
-            yield state_pb2.State(topics=[saved])
+def _topics(topics: Iterable[Topic], bounds: _Bounds) -> Iterator[state_pb2.State]:
+    for topic in sorted(topics, key=lambda each: each.name):
+        saved = state_pb2.Topic(
+            name=topic.name,
+            topic_id=topic.topic_id,
+            settings=dict(topic.overrides),
+            replication_factor=len(topic.partitions[0].replicas),
+            partitions=[bounds[each] for each in _partitions(topic) if each in bounds],
+        )
+        yield state_pb2.State(topics=[saved])

@@ -14,7 +14,7 @@ from streamlog.backup.messaging import checked_entry
 from streamlog.backup.v1.state_pb2 import State
 from streamlog.cluster.metadata.access import features_of_access
 from streamlog.cluster.metadata.stored_access import entries_from_proto
-from streamlog.model.cluster_version import DEVICES, POSTPONED_KEYS, STREAMS
+from streamlog.model.cluster_version import DEVICES, MAILBOXES_ON_DISK, POSTPONED_KEYS, STREAMS
 from streamlog.model.messaging.features import features_of_entry
 
 
@@ -41,6 +41,8 @@ def _features_of(state: State) -> Iterator[Feature]:
             yield Feature(name, version, "messaging")
     if state.hub:
         yield Feature("MQTT sessions and retained messages", DEVICES, "messaging")
+    if any(each.HasField("chunk") for each in state.hub):
+        yield Feature("the backlogs of MQTT sessions on disk", MAILBOXES_ON_DISK, "messaging")
     for queue in state.queues:
         if queue.head.HasField("group") or queue.holders:
             yield Feature("the consumer groups of Redis's streams", STREAMS, "queues")

@@ -51,7 +51,7 @@ from streamlog.cluster.metadata.records import (
 )
 from streamlog.cluster.metadata.state import MetadataState, Partition, Topic
 from streamlog.model.errors import StreamlogError
-from streamlog.model.internal_topics import is_internal
+from streamlog.model.internal_topics import MAILBOXES, is_internal
 
 CREATIONS_CONCURRENT: Final = 128
 RETRY_PAUSE_MS: Final = 500
@@ -424,7 +424,7 @@ class LocalReplicas:
             KIND,
             partition.topic_id,
             partition.number,
-            freed_by_snapshots=is_internal(topic.name),
+            freed_by_snapshots=is_internal(topic.name) and topic.name != MAILBOXES,
             slot_bits=topic.slot_bits,
         )
         awaits_leader = (

@@ -11,6 +11,7 @@ from replication.tasks import TaskOwner
 from streamlog.access.access import Access
 from streamlog.cluster.cluster import Cluster
 from streamlog.cluster.view import require_version
+from streamlog.coordinators.internal_topic import InternalTopic
 from streamlog.messaging.catalog.leader import CatalogReplicas, log_failure
 from streamlog.messaging.catalog.mirror import Mirror
 from streamlog.messaging.catalog.topology import Topology
@@ -21,12 +22,15 @@ from streamlog.messaging.hosts.hosts import Hosts, Switchboard
 from streamlog.messaging.hosts.storage import Storage
 from streamlog.messaging.hub.participant import HubParticipant
 from streamlog.messaging.hub.seat import Seat
+from streamlog.messaging.hub.spill import MailboxLog
 from streamlog.messaging.hub.uplink import Uplink
 from streamlog.messaging.live.relay import Relay
+from streamlog.messaging.outlets import Epochs
 from streamlog.messaging.streams.writers import Writers
 from streamlog.messaging.transactions.producers import Producers
 from streamlog.messaging.wires import Wires
 from streamlog.model.cluster_version import MESSAGING
+from streamlog.model.internal_topics import MAILBOXES
 from streamlog.model.settings.live import LiveSettings
 from streamlog.model.shares import Shares
 from streamlog.partitions.data_plane import DataPlane
@@ -81,9 +85,10 @@ class Core:
             random,
             tasks,
         )
-        self.seat = Seat(
-            cluster, self.replicas, calls, mirror, self.destinations, clock, ports.worker, space
-        )
+        topic = InternalTopic(MAILBOXES, settings, cluster, partition_count=1)
+        log = MailboxLog(topic, queues.topic_access, Epochs(cluster), clock)
+        shared = self.replicas, calls, mirror, self.destinations, clock, ports.worker
+        self.seat = Seat(cluster, *shared, space, settings, log)
         own = OwnTransactions(cluster.view, calls, transactions, queues.topic_access, clock)
         self.acknowledgements = Acknowledgements(cluster.view, calls, queues.coordinators, own)
         self.producers, self.end_lost_transactions = Producers(node_id, own), own.end_lost

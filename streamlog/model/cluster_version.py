@@ -33,6 +33,7 @@ previous release.
 | 17 | cleaning orders that repeat the position of the last erasure, for tables |
 | 17 | the list of the nodes that hold a stored queue's messages (ADR 66) |
 | 18 | queues and the hub as parts of transactions (ADR 74) |
+| 18 | the backlogs of MQTT sessions on disk (ADR 75) |
 
 A new cluster starts with the newest version that its first node supports.
 """
@@ -69,6 +70,7 @@ POSTPONED_KEYS: Final = 17
 LAST_ERASURE: Final = 17
 QUEUE_RECIPIENTS: Final = 17
 QUEUE_TRANSACTIONS: Final = 18
+MAILBOXES_ON_DISK: Final = 18
 NEWEST: Final = 18
 """The newest version that this release supports. New features check
 `MetadataState.cluster_version`.

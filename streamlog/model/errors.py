@@ -569,8 +569,8 @@ class Reason(Enum):
     )
     HUB_FULL = ReasonInfo(
         FAILED_PRECONDITION,
-        "The cluster has reached a limit on MQTT's sessions, subscriptions, retained messages or"
-        " unfinished QoS 2 messages, or the disk of the node that keeps them is full.",
+        "The cluster has reached a limit on MQTT's sessions, their backlogs, subscriptions, retained"
+        " messages or unfinished QoS 2 messages, or the disk of the node that keeps them is full.",
         "Delete the sessions or retained messages that are no longer used, or free disk space.",
     )
     SESSION_TAKEN_OVER = ReasonInfo(

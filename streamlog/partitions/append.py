@@ -21,7 +21,7 @@ from streamlog.cluster.view import ClusterView
 from streamlog.model import batch as format_
 from streamlog.model.batch import BatchDraft
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.internal_topics import check_not_internal
+from streamlog.model.internal_topics import MAILBOXES, check_not_internal
 from streamlog.model.record_set import encode_payload, inflate, new_compressor, new_decompressor
 from streamlog.model.settings.topic import TopicConfig
 from streamlog.partitions.compression import BatchRecoder
@@ -247,7 +247,8 @@ class Appender:
 
         Raises as `append` does, and also the errors that a producer would get as its result.
         """
-        config = self.config_of(partition.topic_id)
+        topic = self._topic(partition.topic_id)
+        config = topic.config if topic.name == MAILBOXES else writable_config(topic)
         encode = partial(_draft_of, partition, records, config, producer_id, epoch, sequence)
         draft = encode() if records.ByteSize() <= INLINE_BYTES else await self._worker.run(encode)
         pending = self.append(partition, draft, config, limit_timestamps=False, require_keys=False)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import contextmanager
 from math import inf
 from unittest.mock import Mock, patch
@@ -21,10 +21,11 @@ from jepsen_like.sim.mqtt.faults import HubFaults
 from jepsen_like.sim.mqtt.remains import remains, stragglers
 from streamlog.messaging.catalog.leader import SILENCE_S
 from streamlog.messaging.catalog.state import CatalogMachine, Stored
-from streamlog.messaging.hub import routes
+from streamlog.messaging.hub import chunks, routes, spill
 from streamlog.messaging.session import Listener, Session
 from streamlog.model.messaging.entries import QUEUE
 from streamlog.model.messaging.mqtt_topics import pattern_of_filter
+from streamlog.v1.record_pb2 import Record
 
 
 class MqttClients:
@@ -53,8 +54,15 @@ class MqttClients:
 
     @contextmanager
     def patches(self) -> Iterator[None]:
-        """Count snapshots, and remove unused bindings so soon that subscriptions race with that."""
-        restore = CatalogMachine.restore
+        """Count snapshots, and make the hub's rare work so frequent that clients race with it.
+
+        It soon removes unused bindings, moves backlogs to the disk, and writes them again there.
+        """
+        restore, read = CatalogMachine.restore, spill.MailboxLog.read
+
+        async def reading(log: spill.MailboxLog, offsets: Iterable[int]) -> dict[int, Record]:
+            self.load.counts["messages from the disk"] += len(found := await read(log, offsets))
+            return found
 
         def counted(machine: CatalogMachine, data: bytes) -> Stored:
             self.load.counts["rows from a snapshot"] += any((state := restore(machine, data)).rows)
@@ -63,6 +71,9 @@ class MqttClients:
         with (
             patch.object(routes, "UNUSED_MS", 1_500),
             patch.object(CatalogMachine, "restore", counted),
+            patch.multiple(spill, SPILL_BYTES=2_000, TIDY_S=0.7, GARBAGE_BYTES=-(1 << 40)),
+            patch.multiple(chunks, CHUNK_COPIES=4, CHUNK_BYTES=200, STEP_COPIES=16),
+            patch.object(spill.MailboxLog, "read", reading),
         ):
             yield
 

@@ -30,7 +30,7 @@ def remains(nodes: Sequence[NodeParts]) -> Iterator[str]:
     for hub in hubs:
         yield from _at_hub(hub.state, [each.mirror.caller.member for each in cores])
         for replica in [replica for each in cores for replica in each.replicas.coordinators()]:
-            if [number for number, _ in replica.state.sorted_rows()] != list(hub.state.rows.all):
+            if [number for number, _ in replica.state.sorted_rows()] != sorted(hub.state.rows.all):
                 yield "a replica has other rows than the hub"
     for each in cores:
         if each.uplink.clients or each.uplink.operations or each.uplink.untaken_bytes:
@@ -53,6 +53,7 @@ def _at_hub(state: Sessions, members: list[int]) -> Iterator[str]:
         "sessions": state.shares.used or len(state.by_vhost),
         "subscriptions": state.subscriptions.shares.used or len(state.subscriptions.by_route),
         "bytes of mailboxes": state.mailboxes.memory.used,
+        "bytes of mailboxes on disk": state.mailboxes.disk_bytes or len(state.mailboxes.chunks),
         "bytes of retained messages": state.retained.memory.used,
         "bytes of forwards": state.forwards.memory.used,
     }.items():

@@ -153,7 +153,12 @@ class Forwards:
     def _check_commit(self, vhost: str, user: str, told: pb.Commit) -> Work[None]:
         self._node.check_disk()
         self._check_room(user, _size_bytes(told))
-        yield
+        places = [each.partition(":")[0] for each in told.destinations]
+        for each in told.messages if SUBSCRIBERS in places else ():
+            if places.index(SUBSCRIBERS) in each.destinations:
+                parts = opened(each.record)[0], Message(each.record)
+                copies = yield from self._subscriptions.copies_of(vhost, user, *parts)
+                self._subscriptions.mailboxes.check_room(copies)
 
     def _send(self, commit: Commit, vhost: str, told: pb.Commit) -> Work[None]:
         user = commit.user
@@ -163,8 +168,8 @@ class Forwards:
             for to in map(places.__getitem__, each.destinations):
                 if to.kind != SUBSCRIBERS:
                     self._add(Forward(vhost, *to[2:4], user, message, commit.number))
-                else:  # Only a retained message could be refused, and a transaction has none.
-                    yield from self._subscriptions.publish(vhost, user, message.record)
+                else:  # Only a retained message could still be refused, and a commit has none.
+                    yield from self._subscriptions.publish(vhost, user, each.record, "keep")
                 yield
 
     def collect(self, number: int) -> None:
@@ -197,7 +202,9 @@ class Forwards:
                 if receipt is None:
                     self._node.check_sender(session, envelope.routing_key)
                 if to.kind == SUBSCRIBERS:
-                    yield from self._subscriptions.publish(vhost, user, record)
+                    yield from self._subscriptions.publish(
+                        vhost, user, record, "refuse" if receipt else "drop"
+                    )
                     continue
                 self._node.check_destination(to)
                 self._check_room(user, message.size_bytes)

@@ -78,7 +78,7 @@ async def sessions(
     """Yield the requested sessions, and then the shared subscriptions."""
     async for place, each in _mailboxes(state, after):
         name = each.client_id if isinstance(each, Session) else _filter(each.pattern, each.name)
-        is_full = each in state.mailboxes.nearly_full or (each.dropped and each.waiting)
+        is_full = state.mailboxes.is_nearly_full(each) or (each.dropped and each.waiting)
         if (
             wanted.client_id in ("", name)
             and wanted.user in ("", each.user)
@@ -101,11 +101,12 @@ async def _mailboxes(state: Sessions, after: Place) -> AsyncIterator[tuple[Place
 
 def _summary(row: Session | Group, name: str, topology: Topology) -> pb.MqttSessionSummary:
     summary = pb.MqttSessionSummary(vhost=row.vhost, user=row.user, client_id=name, state=_SHARED)
-    summary.waiting, summary.size_bytes = len(row.waiting), row.size_bytes
+    summary.waiting, summary.size_bytes = row.count, row.size_bytes
     summary.dropped = row.dropped
     if isinstance(row, Group):
         return summary
     summary.state, summary.in_flight = "connected" if row.member else "offline", len(row.sent)
+    summary.waiting -= summary.in_flight
     if isinstance(member := topology.entries.get(key_of(Member(row.member))), Member):
         summary.node_id = member.node
     for each in row.subscriptions.values():

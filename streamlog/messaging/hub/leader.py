@@ -23,6 +23,8 @@ from streamlog.messaging.catalog.router import DELAY
 from streamlog.messaging.destinations import Destinations
 from streamlog.messaging.hub.rows import ResultT, Work
 from streamlog.messaging.hub.sessions import Sessions
+from streamlog.messaging.hub.spill import MailboxLog, Spill
+from streamlog.messaging.hub.subscriptions import Surroundings
 from streamlog.messaging.outlets import Epochs, Refusals, may_pass
 from streamlog.messaging.v1 import catalog_pb2
 from streamlog.messaging.v1 import hub_pb2 as pb
@@ -57,13 +59,16 @@ class Hub:
         destinations: Destinations,
         epochs: Epochs,
         clock: Clock,
+        log: MailboxLog,
+        node: Surroundings,
     ) -> None:
         self.state, self._replica, self.catalog = state, replica, replica.leading()
         self._mirror, self._destinations = mirror, destinations
         self._epochs, self._clock = epochs, clock
         self._routes, self._tasks = state.subscriptions.routes, TaskOwner(log_failure)
         self._jobs: deque[tuple[Work[Any], asyncio.Future[Any]]] = deque()
-        self._changes, self._steps, self._has_ended = Changes(), 0, False
+        self.changes, self._steps, self._has_ended = Changes(), 0, False
+        self._node, self.spill = node, Spill(self, log, node.check_disk)
         self.sending_since_ms: dict[Binding, float] = {}
         """When the current batch of forwards began, for each destination that has one."""
         self.deleted_vhosts: dict[str, None] = {}
@@ -79,7 +84,7 @@ class Hub:
         self._check_running()
         work = self._confirmed(work) if confirms else work
         self._jobs.append((work, done := asyncio.get_running_loop().create_future()))
-        self._changes.notify()
+        self.changes.notify()
         result: ResultT = await done
         self._check_running()
         return result
@@ -91,6 +96,7 @@ class Hub:
     async def tell(self, request: pb.TellRequest) -> pb.TellResponse:
         """Apply a node's batch of operations."""
         self._check_member(request.member)
+        await self.spill.keep_up()
         return await self.do(self.state.tell(request, self._is_full))
 
     async def listen(self, request: pb.ListenRequest) -> pb.ListenResponse:
@@ -101,7 +107,7 @@ class Hub:
             audience.generation = request.generation
             await self.do(self.state.send_again(audience))
             return pb.ListenResponse(begins_again=True)
-        await self._changes.until(lambda: audience.ready or self._has_ended, POLL_S)
+        await self.changes.until(lambda: audience.ready or self._has_ended, POLL_S)
         if request.generation < audience.generation:
             raise unavailable("the node has given up on this call")
         return audience.take()
@@ -120,23 +126,27 @@ class Hub:
         """Run rounds until this is cancelled. The mirror must be current."""
         self._take_over_routes()
         self._tasks.start(self._change_routes(), "routes of the hub")
+        for duty in self.spill.duties():
+            self._tasks.start(duty, "the hub's messages on disk")
         try:
             while True:
                 is_idle = not (
                     self.state.rows.all or self.state.audiences or self._routes.is_waiting
                 )
-                await self._changes.until(lambda: self._jobs, None if is_idle else TIDY_S)
+                await self.changes.until(lambda: self._jobs, None if is_idle else TIDY_S)
                 await self._mirror.changes.until(lambda: self._mirror.is_current)
                 await self._round()
         finally:
             self._has_ended = True
-            self._changes.notify()
+            self.changes.notify()
             self._answer([None] * len(self._jobs))
             await self._tasks.stop()
 
     async def _round(self) -> None:
         state, results = self.state, list[object]()
         state.rows.now_ms, state.has_promised, self._steps = self._clock.wall_ms(), False, 0
+        limits = self._node.limits()
+        state.mailboxes.limit_bytes, state.mailboxes.refuses, self.spill.is_enabled = limits
         await self._drive(self._tidy())
         self._steps = state.rows.changed_bytes = 0  # The clients get their turn in any case.
         while len(results) < len(self._jobs) and not self._is_full():
@@ -150,7 +160,7 @@ class Hub:
         self._answer(results)
         while state.forwards.unserved:
             self._tasks.start(self._forward(state.forwards.unserved.pop()), "forwards of the hub")
-        self._changes.notify()
+        self.changes.notify()
 
     def _is_full(self) -> bool:
         return self._steps >= ROUND_STEPS or self.state.rows.changed_bytes >= ROUND_BYTES
@@ -216,7 +226,7 @@ class Hub:
 
     async def _change_routes(self) -> None:
         while True:
-            await self._changes.until(lambda: self._routes.has_commands)
+            await self.changes.until(lambda: self._routes.has_commands)
             try:
                 outcomes = await self.catalog.apply(commands := self._routes.commands())
             except StreamlogError:

@@ -1,5 +1,7 @@
 """Holds QoS 1 and 2 messages for sessions and groups, and sends them as fast as clients confirm them.
 
+A mailbox that falls behind has chunks in the place of some copies (`chunks`).
+
 Invariant: a connection gets its copies in the order of their numbers. Its node relies on that to
 recognize those that a new hub sends again.
 Invariant: a copy keeps its packet id until it is deleted.
@@ -7,11 +9,15 @@ Invariant: a copy keeps its packet id until it is deleted.
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from typing import Final
+from collections.abc import Callable, Iterable
+from typing import Final, Protocol
+
+from sortedcontainers import SortedList
 
 from streamlog.messaging.hub.audiences import Audiences
 from streamlog.messaging.hub.rows import (
+    ROW_BYTES,
+    Chunk,
     Copy,
     Group,
     Mailbox,
@@ -20,12 +26,11 @@ from streamlog.messaging.hub.rows import (
     Subscription,
     Work,
 )
+from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.shares import Shares, room
 
-MAILBOX_BYTES_MAX: Final = 32 << 20
-NEARLY_FULL_BYTES: Final = MAILBOX_BYTES_MAX * 4 // 5
-MAILBOXES_BYTES_MAX: Final = 128 << 20
-"""The limit for all mailboxes together, in which a message for many mailboxes counts once."""
+MEMORY_BYTES_MAX: Final = 128 << 20
+"""The memory of all mailboxes together, in which a message for many mailboxes counts once."""
 CURRENT_BYTES_MAX: Final = 64 << 20
 """This much more is kept for connected subscribers that hold less than IN_FLIGHT_BYTES_MAX."""
 IN_FLIGHT_MAX: Final = 1_000
@@ -33,24 +38,50 @@ IN_FLIGHT_BYTES_MAX: Final = 2 << 20
 PACKET_IDS: Final = 65_535
 
 
+class Surroundings(Protocol):
+    """The services that a node gives its mailboxes."""
+
+    def may_take(self, subscription: Subscription) -> bool: ...
+
+    def dropped(self, mailbox: Mailbox, count: int) -> None: ...
+
+    def count(self, outcome: str, messages: int) -> None: ...
+
+
 class Mailboxes:
-    """The copies of all sessions and groups."""
+    """The copies and the chunks of all sessions and groups."""
 
-    def __init__(
-        self,
-        rows: Rows,
-        audiences: Audiences,
-        is_allowed: Callable[[Subscription], bool],
-        dropped: Callable[[Copy], None],
-    ) -> None:
-        self._rows, self._audiences = rows, audiences
-        self._is_allowed, self._dropped = is_allowed, dropped
-        self.memory = Shares(MAILBOXES_BYTES_MAX)
-        self.nearly_full: set[Mailbox] = set()
+    def __init__(self, rows: Rows, audiences: Audiences, node: Surroundings) -> None:
+        self._rows, self._audiences, self._node = rows, audiences, node
+        self._is_allowed, self.memory = node.may_take, Shares(MEMORY_BYTES_MAX)
+        self.limit_bytes, self.refuses = 1 << 62, True
+        """The limit of one mailbox, and whether a full one refuses messages instead of dropping."""
+        self.with_messages: dict[Mailbox, None] = {}
+        self.chunks: SortedList[tuple[int, int]] = SortedList()
+        """The first offset and the number of each chunk."""
+        self.disk_bytes = 0
+        self.wanted: dict[Chunk, None] = {}
+        """The chunks whose messages could be sent if they were in memory."""
 
-    def put(self, copy: Copy) -> Work[None]:
-        """Send a new copy, or else keep it if its QoS and the limits allow that."""
-        mailbox = copy.mailbox
+    def is_nearly_full(self, mailbox: Mailbox) -> bool:
+        """Return whether a mailbox has reached four fifths of its limit."""
+        return 5 * mailbox.size_bytes >= 4 * self.limit_bytes
+
+    def check_room(self, copies: Iterable[Copy]) -> None:
+        """Raise HUB_FULL if a full mailbox would have to refuse one of a message's new copies."""
+        needed = 0
+        for copy in copies if self.refuses else ():
+            if copy.qos:
+                needed += copy.size_bytes + (0 if needed else copy.message.size_bytes)
+                if why := self._why_full(copy.mailbox, needed):
+                    raise StreamlogError(Reason.HUB_FULL, why, retry_after_ms=1_000)
+
+    def put(self, copy: Copy, *, is_checked: bool = False) -> Work[None]:
+        """Send a new copy, or else keep it if its QoS and the limits allow that.
+
+        A copy that has passed `check_room` is kept in any case, unless full mailboxes drop.
+        """
+        mailbox, message = copy.mailbox, copy.message
         if not copy.qos:
             if isinstance(mailbox, Session):
                 self._send_once(mailbox, copy)
@@ -58,56 +89,87 @@ class Mailboxes:
                 member := self._next_member(mailbox, _is_connected)
             ):
                 self._send_once(member.session, _for_member(member, copy))
-        elif self._fits(copy):
+        elif (is_checked and self.refuses) or not self._why_full(
+            mailbox, copy.size_bytes + (0 if message.copies else message.size_bytes)
+        ):
             self._keep(copy)
             yield from self.serve(mailbox)
         else:
-            mailbox.dropped += 1
-            if not (isinstance(mailbox, Session) and mailbox.will):  # Its row may be large.
-                self._rows.save(mailbox)
-            self._dropped(copy)
+            self.note_dropped(mailbox, 1)
         yield
 
-    def _fits(self, copy: Copy) -> bool:
-        mailbox, message, memory = copy.mailbox, copy.message, self.memory
-        if mailbox.size_bytes + message.size_bytes > MAILBOX_BYTES_MAX:
-            return False
-        needed = copy.size_bytes + (0 if message.copies else message.size_bytes)
-        if needed <= room(memory.limit, memory.used, memory.held(mailbox.user)):
-            return True
+    def note_dropped(self, mailbox: Mailbox, count: int) -> None:
+        """Count messages that a subscriber will never get."""
+        mailbox.dropped += count
+        if not (isinstance(mailbox, Session) and mailbox.will):  # Its row may be large.
+            self._rows.save(mailbox)
+        self._node.dropped(mailbox, count)
+
+    def _why_full(self, mailbox: Mailbox, needed_bytes: int) -> str:
+        memory = self.memory
+        if mailbox.size_bytes >= self.limit_bytes:
+            return (
+                f"a subscriber has {self.limit_bytes:,} bytes of waiting messages, which is its limit;"
+                " `streamlog mqtt session list --full` names it"
+            )
+        if needed_bytes <= room(memory.limit, memory.used, memory.held(mailbox.user)):
+            return ""
         is_away = isinstance(mailbox, Session) and not mailbox.member
         is_current = not is_away and mailbox.size_bytes < IN_FLIGHT_BYTES_MAX
-        return is_current and memory.used + needed <= memory.limit + CURRENT_BYTES_MAX
+        if is_current and memory.used + needed_bytes <= memory.limit + CURRENT_BYTES_MAX:
+            return ""
+        return f"the messages of all subscribers have filled their {memory.limit:,} bytes of memory"
 
     def _keep(self, copy: Copy) -> None:
         self._rows.save(copy)
         self.index(copy)
 
-    def index(self, copy: Copy) -> None:
-        """Put a saved copy at the end of its mailbox."""
-        mailbox, message = copy.mailbox, copy.message
-        mailbox.waiting[copy] = None
-        mailbox.size_bytes += message.size_bytes
-        if mailbox.size_bytes >= NEARLY_FULL_BYTES:
-            self.nearly_full.add(mailbox)
+    def index(self, row: Copy | Chunk) -> None:
+        """Put a saved row at the end of its mailbox, or in the place that its number has there."""
+        mailbox = row.mailbox
+        mailbox.waiting[row.number], self.with_messages[mailbox] = row, None
+        if isinstance(row, Chunk):
+            self.chunks.add((row.first_offset, row.number))
+            self._count_chunk(row, 1)
+            self._rows.remind(row, row.expires_at_ms)
+            return
+        message = row.message
+        mailbox.count, mailbox.size_bytes = (
+            mailbox.count + 1,
+            mailbox.size_bytes + len(message.record),
+        )
         if not message.copies:
             message.payer = mailbox.user
         self.memory.take(
-            mailbox.user, copy.size_bytes + (0 if message.copies else message.size_bytes)
+            mailbox.user, row.size_bytes + (0 if message.copies else message.size_bytes)
         )
         message.copies += 1
-        if copy.packet_id and isinstance(mailbox, Session):
-            mailbox.by_packet_id[copy.packet_id] = copy
+        if row.packet_id and isinstance(mailbox, Session):
+            mailbox.by_packet_id[row.packet_id] = row
         elif message.expires_at_ms:
-            self._rows.remind(copy, message.expires_at_ms)
+            self._rows.remind(row, message.expires_at_ms)
 
-    def delete(self, copy: Copy) -> None:
-        """Delete a copy, whether it is waiting or in flight."""
+    def delete(self, row: Copy | Chunk, *, keeps_place: bool = False) -> None:
+        """Delete a row, whether it is waiting or in flight. With `keeps_place`, index its successor."""
+        mailbox = row.mailbox
+        if not keeps_place:
+            mailbox.waiting.pop(row.number, None)
+        if isinstance(row, Chunk):
+            self.chunks.remove((row.first_offset, row.number))
+            self.wanted.pop(row, None)
+            self._count_chunk(row, -1)
+        else:
+            self._forget(row)
+        if not mailbox.count:
+            del self.with_messages[mailbox]
+        self._rows.delete(row)
+
+    def _forget(self, copy: Copy) -> None:
         mailbox, message = copy.mailbox, copy.message
-        mailbox.waiting.pop(copy, None)
-        mailbox.size_bytes -= message.size_bytes
-        if self.nearly_full and mailbox.size_bytes < NEARLY_FULL_BYTES:
-            self.nearly_full.discard(mailbox)
+        mailbox.count, mailbox.size_bytes = (
+            mailbox.count - 1,
+            mailbox.size_bytes - len(message.record),
+        )
         self.memory.give(mailbox.user, copy.size_bytes)
         message.copies -= 1
         if not message.copies:
@@ -117,25 +179,38 @@ class Mailboxes:
             if copy in mailbox.sent:
                 del mailbox.sent[copy]
                 mailbox.sent_bytes -= message.size_bytes
-        self._rows.delete(copy)
+
+    def _count_chunk(self, chunk: Chunk, sign: int) -> None:
+        chunk.mailbox.count += sign * chunk.count
+        chunk.mailbox.size_bytes += sign * chunk.size_bytes
+        self.memory.take(chunk.mailbox.user, sign * (ROW_BYTES + 2 * len(chunk.index)))
+        self.disk_bytes += sign * chunk.disk_bytes
+
+    def expire(self, row: Copy | Chunk) -> None:
+        """Delete a row whose messages have expired, or whose mailbox ends, and count them."""
+        self._node.count("expired", row.count if isinstance(row, Chunk) else 1)
+        self.delete(row)
 
     def empty(self, mailbox: Mailbox) -> Work[None]:
-        """Delete the copies of a mailbox that ends. Those that it had from a group return there.
+        """Delete the messages of a mailbox that ends. Those that it had from a group return there.
 
         A QoS 2 message does not return, because the client may have got it.
         """
-        for copy in list(mailbox.waiting):
-            if copy.qos == 1 and isinstance(group := self._rows.all.get(copy.origin), Group):
-                self._keep(Copy(group, copy.message, copy.qos, copy.retain))
+        for row in list(mailbox.waiting.values()):
+            group = self._rows.all.get(row.origin) if isinstance(row, Copy) else None
+            if isinstance(row, Copy) and row.qos == 1 and isinstance(group, Group):
+                self._keep(Copy(group, row.message, row.qos, row.retain))
                 yield from self.serve(group)
-            self.delete(copy)
+                self.delete(row)
+            else:
+                self.expire(row)
             yield
 
     def take_back(self, session: Session) -> None:
         """Make the copies in flight the first ones to be sent again."""
         for copy in reversed(session.sent):
-            session.waiting[copy] = None
-            session.waiting.move_to_end(copy, last=False)
+            session.waiting[copy.number] = copy
+            session.waiting.move_to_end(copy.number, last=False)
         session.sent, session.sent_bytes = {}, 0
 
     # Sending.
@@ -145,23 +220,32 @@ class Mailboxes:
         if isinstance(mailbox, Group):
             if len(mailbox.waiting) == 1 or mailbox.busy_at_ms != self._rows.now_ms:
                 while mailbox.waiting and (member := self._next_member(mailbox, _is_free)):
-                    self._assign(mailbox, member)
+                    if (copy := self._first(mailbox)) is None:
+                        break
+                    self._assign(copy, member)
                     yield
                 mailbox.busy_at_ms = self._rows.now_ms
             return
         assert isinstance(mailbox, Session)
         while _has_room(mailbox):
-            if mailbox.waiting:
-                self._send_next(mailbox)
-            elif not (mailbox.groups and self._take_from_a_group(mailbox)):
+            if mailbox.waiting and (copy := self._first(mailbox)):
+                self._send(mailbox, copy)
+            elif mailbox.waiting or not (mailbox.groups and self._take_from_a_group(mailbox)):
                 return
             yield
 
+    def _first(self, mailbox: Mailbox) -> Copy | None:
+        """Return the first waiting copy, or else ask for the chunk that has it."""
+        if isinstance(first := next(iter(mailbox.waiting.values())), Copy):
+            return first
+        self.wanted[first] = None
+        return None
+
     def _take_from_a_group(self, session: Session) -> bool:
         for group, member in session.groups.items():
-            if group.waiting and self._is_allowed(member):
+            if group.waiting and self._is_allowed(member) and (copy := self._first(group)):
                 session.groups[group] = session.groups.pop(group)  # Its groups take turns.
-                self._assign(group, member)
+                self._assign(copy, member)
                 return True
         return False
 
@@ -172,20 +256,19 @@ class Mailboxes:
                 return member
         return None
 
-    def _assign(self, group: Group, member: Subscription) -> None:
-        copy = _for_member(member, first := next(iter(group.waiting)))
+    def _assign(self, first: Copy, member: Subscription) -> None:
+        copy = _for_member(member, first)
         if copy.qos:
             self._keep(copy)
-            self._send_next(member.session)
+            self._send(member.session, copy)
         else:
             self._send_once(member.session, copy)
         self.delete(first)
 
-    def _send_next(self, session: Session) -> None:
-        copy = next(iter(session.waiting))
+    def _send(self, session: Session, copy: Copy) -> None:
         if not (is_repeated := bool(copy.packet_id)):
             if 0 < copy.message.expires_at_ms < self._rows.now_ms:
-                self.delete(copy)
+                self.expire(copy)
                 return
             # Starting at 1 again would often reuse an id that the client has just seen.
             last = copy.number if session.last_packet_id is None else session.last_packet_id
@@ -195,7 +278,8 @@ class Mailboxes:
             session.by_packet_id[copy.packet_id], session.last_packet_id = copy, copy.packet_id
             self._rows.remind(copy, 0)  # A delivery that has begun does not expire.
             self._rows.save(copy)
-        session.sent[copy] = session.waiting.pop(copy)
+        del session.waiting[copy.number]
+        session.sent[copy] = None
         session.sent_bytes += copy.message.size_bytes
         self._audiences[session.member].add(
             None if copy.is_released else copy.message,
@@ -217,7 +301,7 @@ class Mailboxes:
                 copy.message, connection=to, retain=copy.retain, identifiers=copy.identifiers
             )
         else:
-            self._dropped(copy)
+            self._node.count("skipped", 1)
 
 
 def _for_member(member: Subscription, copy: Copy) -> Copy:

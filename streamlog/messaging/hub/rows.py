@@ -1,8 +1,8 @@
 """Defines the hub's rows, and collects the changes to them.
 
 `proto/streamlog/messaging/v1/rows.proto` explains the stored fields. The other fields are derived
-when a hub begins. A row's number is never used again, and is higher than those of the rows that it
-refers to.
+when a hub begins. A row's number is higher than those of the rows that it refers to. It is used again
+only by a chunk that replaces the row, and when that chunk gives the row back.
 """
 
 from __future__ import annotations
@@ -43,6 +43,10 @@ class Message(Row):
     copies: int = 0
     payer: str = ""
     """The user whose share of the mailboxes' memory it uses while it has copies."""
+    offset: int = -1
+    """Where it was last written to `__mailboxes`, if this hub knows that."""
+    is_counted: bool = False
+    """Whether a chunk counts that record among its `disk_bytes`."""
 
     @property
     def size_bytes(self) -> int:
@@ -58,8 +62,11 @@ class Mailbox(Row):
     user: str
     dropped: int = 0
     restored_to: int = 0
+    count: int = 0
     size_bytes: int = 0
-    waiting: OrderedDict[Copy, None] = field(default_factory=OrderedDict)
+    """The number and the size of its messages, whether they are in flight, waiting or on disk."""
+    waiting: OrderedDict[int, Copy | Chunk] = field(default_factory=OrderedDict)
+    """The rows by their numbers, in order."""
 
 
 @dataclass(slots=True, eq=False)
@@ -136,6 +143,19 @@ class Copy(Row):
 
 
 @dataclass(slots=True, eq=False)
+class Chunk(Row):
+    """Consecutive copies that were never sent, and whose messages are on disk. It never changes."""
+
+    mailbox: Mailbox
+    index: bytes
+    count: int
+    size_bytes: int
+    disk_bytes: int
+    first_offset: int
+    expires_at_ms: int
+
+
+@dataclass(slots=True, eq=False)
 class Retained(Row):
     """The message that new subscribers of a routing key get."""
 
@@ -199,6 +219,7 @@ _KINDS: Final = (
     Group,
     Subscription,
     Copy,
+    Chunk,
     Retained,
     Receipt,
     Forward,
@@ -211,12 +232,17 @@ _FIELDS: Final = {
     for kind in rows_pb2.Row.DESCRIPTOR.fields
     if kind.message_type
 }
-_LARGE_FIELDS: Final[dict[type, str]] = {Message: "record", Session: "will", Commit: "staged"}
+_LARGE_FIELDS: Final[dict[type, str]] = {
+    Message: "record",
+    Session: "will",
+    Commit: "staged",
+    Chunk: "index",
+}
 _REFERENCES: Final = ("session", "mailbox", "message")
 
 
 class Rows:
-    """All rows by their numbers, in order, with the changes that are not committed yet."""
+    """All rows by their numbers, with the changes that are not committed yet."""
 
     def __init__(self, stored: Stored, number_min: int = 0, now_ms: int = 0) -> None:
         self.all: dict[int, Row] = {}
@@ -242,6 +268,15 @@ class Rows:
             self.changed_bytes += len(getattr(row, field_name))
         self._changed[row.number] = None
         self.edits += 1
+
+    def put_back(self, row: Message | Copy | Chunk) -> None:
+        """Store a row under the number that it has, which no other row may have now."""
+        if isinstance(row, Copy):
+            if not row.message.holders:
+                self.put_back(row.message)
+            row.message.holders += 1
+        self.all[row.number] = row
+        self.save(row)
 
     def delete(self, row: Row) -> None:
         """Delete a row, and its message if no other row holds that."""

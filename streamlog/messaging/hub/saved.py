@@ -60,7 +60,13 @@ def saved_pieces(stored: Stored) -> Iterator[SavedPiece | None]:
                 subscriptions=[Row.FromString(each).subscription for each in children[number]],
             )
         yield None
-    for number in sorted(roots["message"]):
+    for number in sorted([*roots["message"], *roots["chunk"]]):
+        if number in roots["chunk"]:
+            chunk = Row.FromString(roots["chunk"][number]).chunk
+            if to := mailboxes.get(chunk.mailbox):
+                copy = SavedCopy(mailbox=to[0], is_shared=to[1], qos=1)
+                yield SavedPiece(chunk=chunk, number=number, copies=[copy])
+            continue
         piece = SavedPiece(message=Row.FromString(roots["message"][number]).message, number=number)
         yield from _with_holders(piece, children[number], mailboxes)
 
@@ -90,7 +96,9 @@ def _with_holders(
 async def restore_pieces(hub: Hub, pieces: Sequence[SavedPiece]) -> None:
     """Return once the pieces are committed, and every node routes to their subscriptions."""
     for each in pieces:
-        _check(each)
+        for part in (each, *each.backlog):
+            _check(part)
+    await hub.spill.keep_up()
     if refusal := await hub.do(_restore(hub.state, pieces), confirms=True):
         raise refusal
     routes = hub.state.subscriptions.routes
@@ -111,7 +119,8 @@ def _check(piece: SavedPiece) -> None:
     parse(Record, piece.message.record)
     keys = {(pattern_of_filter(filter_of_pattern(e.pattern)), e.group) for e in piece.subscriptions}
     if (
-        piece.HasField("session") == piece.HasField("message")
+        sum(map(piece.HasField, ("session", "message", "chunk"))) != 1
+        or any(len(each.copies) != 1 for each in piece.backlog)
         or len(keys) != len(piece.subscriptions)
         or max([piece.retained.qos, *(each.qos for each in piece.subscriptions)]) > 2
         or any(len(each.mailbox) != 3 or each.qos not in (1, 2) for each in piece.copies)
@@ -165,11 +174,21 @@ def _add_message(state: Sessions, piece: SavedPiece) -> Work[None]:
         state.retained.put(Retained(saved.vhost, saved.key, saved.user, message, saved.qos))
     for each in piece.copies:
         if (to := _mailbox(state, each)) and 0 < to.restored_to <= piece.number:
+            copies = [
+                _copy(to, Message(e.message.record, e.message.expires_at_ms), e.copies[0])
+                for e in piece.backlog
+            ]
+            copies = copies if piece.HasField("chunk") else [_copy(to, message, each)]
+            state.mailboxes.check_room(copies[:1])
             to.restored_to = piece.number + 1
             state.rows.save(to)
-            copy = Copy(to, message, each.qos, each.retain, tuple(each.identifiers))
-            yield from state.mailboxes.put(copy)
+            for copy in copies:
+                yield from state.mailboxes.put(copy, is_checked=True)
         yield
+
+
+def _copy(to: Session | Group, message: Message, saved: SavedCopy) -> Copy:
+    return Copy(to, message, saved.qos, saved.retain, tuple(saved.identifiers))
 
 
 def _mailbox(state: Sessions, copy: SavedCopy) -> Session | Group | None:

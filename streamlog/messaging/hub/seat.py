@@ -16,21 +16,27 @@ from streamlog.messaging.catalog.topology import Topology
 from streamlog.messaging.destinations import Destinations
 from streamlog.messaging.guard import PATTERN, check_destination, check_owner, check_owner_key
 from streamlog.messaging.hub.leader import Hub
-from streamlog.messaging.hub.rows import Copy, Group, Rows, Session, Subscription
+from streamlog.messaging.hub.rows import Group, Mailbox, Rows, Session, Subscription
 from streamlog.messaging.hub.sessions import Sessions
+from streamlog.messaging.hub.spill import MailboxLog
+from streamlog.messaging.hub.subscriptions import Limits
 from streamlog.messaging.outlets import Epochs
 from streamlog.messaging.v1 import hub_pb2 as pb
 from streamlog.messaging.v1.catalog_pb2 import ACTION_DELETE
 from streamlog.messaging.waiting import Changes
 from streamlog.model.access.entries import OIDC
+from streamlog.model.cluster_version import MAILBOXES_ON_DISK
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.log_limit import LogLimit
 from streamlog.model.messaging.entries import Binding, Entry, Queue, VirtualHost, key_of
+from streamlog.model.settings.live import LiveSettings
 from streamlog.partitions.leader_calls import LeaderCalls, unavailable
 from streamlog.storage.disk_space import DiskSpace
 
 DECISIONS_MAX: Final = 200_000
 USERS_PAUSE_S: Final = 0.1
+IN_MEMORY_BYTES_MAX: Final = 32 << 20
+"""The limit of one mailbox in a cluster that cannot keep its messages on disk yet."""
 
 _LOG = logging.getLogger(__name__)
 
@@ -48,7 +54,10 @@ class Seat:
         clock: Clock,
         worker: Worker,
         space: DiskSpace,
+        settings: LiveSettings,
+        log: MailboxLog,
     ) -> None:
+        self._settings, self._log = settings, log
         self._cluster, self._view, self._mirror = cluster, cluster.view, mirror
         self._destinations, self._clock, self._worker = destinations, clock, worker
         self._space, self.topic = space, replicas.topic
@@ -79,7 +88,9 @@ class Seat:
         state = await self._worker.run(lambda: Sessions(Rows(*parts), self))
         await mirror.changes.until(lambda: mirror.is_current and mirror.version >= stored.version)
         epochs = Epochs(self._cluster)  # The node's own epochs would overtake those of the hub.
-        hub = self.hub = Hub(state, replica, mirror, self._destinations, epochs, self._clock)
+        hub = self.hub = Hub(
+            state, replica, mirror, self._destinations, epochs, self._clock, self._log, self
+        )
         try:
             await hub.run()
         finally:
@@ -187,10 +198,19 @@ class Seat:
     def refused(self, to: Binding, error: StreamlogError) -> None:
         self._destinations.refused(to, 1, error)
 
-    def dropped(self, copy: Copy) -> None:
-        self._destinations.counters["dropped" if copy.qos else "skipped"] += 1
-        mailbox = copy.mailbox
-        if copy.qos and self._log_limit.allows(mailbox.vhost, mailbox.user):
+    def limits(self) -> Limits:
+        now, state = self._settings.now, self._view.state
+        has_disk = state is not None and state.cluster_version >= MAILBOXES_ON_DISK
+        size_bytes = now.mqtt_backlog_max_bytes
+        size_bytes = size_bytes if has_disk else min(size_bytes, IN_MEMORY_BYTES_MAX)
+        return Limits(size_bytes, now.mqtt_backlog_overflow == "refuse", has_disk)
+
+    def count(self, outcome: str, messages: int) -> None:
+        self._destinations.counters[outcome] += messages
+
+    def dropped(self, mailbox: Mailbox, count: int) -> None:
+        self.count("dropped", count)
+        if self._log_limit.allows(mailbox.vhost, mailbox.user):
             assert isinstance(mailbox, Session | Group)
             name = f"$share/{mailbox.name}" if isinstance(mailbox, Group) else mailbox.client_id
             _LOG.warning(

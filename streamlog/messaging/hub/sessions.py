@@ -12,9 +12,11 @@ from typing import Any, Final
 from sortedcontainers import SortedDict
 
 from streamlog.messaging.hub.audiences import Audience, Audiences
+from streamlog.messaging.hub.chunks import Chunks
 from streamlog.messaging.hub.forwards import Forwards
 from streamlog.messaging.hub.rows import (
     ROW_BYTES,
+    Chunk,
     Commit,
     Copy,
     Forward,
@@ -54,6 +56,7 @@ class Sessions:
         self.rows, self.audiences, self.shares = rows, Audiences(), Shares(SESSIONS_MAX)
         self.subscriptions, self._node = Subscriptions(rows, self.audiences, node), node
         self.mailboxes, self.retained = self.subscriptions.mailboxes, self.subscriptions.retained
+        self.chunks = Chunks(rows, self.mailboxes)
         self.forwards = Forwards(rows, self.audiences, self.subscriptions, node)
         self.by_vhost: dict[str, SortedDict[tuple[str, str], Session]] = {}
         """The sessions of each virtual host, by their user and client id."""
@@ -65,7 +68,7 @@ class Sessions:
     def index(self, row: Row) -> None:
         """Make a saved row take effect, after the rows that it refers to."""
         match row:
-            case Copy():
+            case Copy() | Chunk():
                 self.mailboxes.index(row)
             case Subscription() | Group():
                 self.subscriptions.index(row)
@@ -297,8 +300,10 @@ class Sessions:
         match row:
             case Session():
                 yield from self.disconnect(row, None)
-            case Copy():
-                self.mailboxes.delete(row)
+            case Copy() | Chunk():
+                self.mailboxes.expire(row)
+                if isinstance(row, Chunk):  # It may have held up the copies behind it.
+                    yield from self.mailboxes.serve(row.mailbox)
             case Retained():
                 self.retained.delete(row)
             case Sender() if self.audiences.former.pop(row.member, None):

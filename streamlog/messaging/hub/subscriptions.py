@@ -5,11 +5,12 @@ The catalog's own index finds the matching patterns, because each pattern has a 
 
 from __future__ import annotations
 
-from typing import Final, Protocol
+from typing import Final, Literal, NamedTuple, Protocol
 
 from sortedcontainers import SortedDict
 
 from streamlog.messaging.catalog.topology import Topology
+from streamlog.messaging.hub import mailboxes
 from streamlog.messaging.hub.audiences import Audiences
 from streamlog.messaging.hub.mailboxes import Mailboxes
 from streamlog.messaging.hub.retained import RetainedMessages
@@ -26,7 +27,7 @@ from streamlog.messaging.hub.rows import (
 )
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.entries import SUBSCRIBERS, Binding
-from streamlog.model.messaging.envelope import expiration_ms, opened
+from streamlog.model.messaging.envelope import Envelope, expiration_ms, opened
 from streamlog.model.messaging.names import TOPIC_EXCHANGE
 from streamlog.model.shares import Shares
 from streamlog.partitions.leader_calls import unavailable
@@ -39,13 +40,21 @@ SHARED_MAX: Final = 1_000
 _TIME_MS_MAX: Final = 1 << 62
 
 
-class Surroundings(Protocol):
+class Limits(NamedTuple):
+    """The present settings for mailboxes."""
+
+    size_bytes: int
+    refuses: bool
+    has_disk: bool
+
+
+class Surroundings(mailboxes.Surroundings, Protocol):
     """The services that a node gives its hub."""
 
     @property
     def topology(self) -> Topology: ...
 
-    def may_take(self, subscription: Subscription) -> bool: ...
+    def limits(self) -> Limits: ...
 
     def check_disk(self) -> None: ...
 
@@ -55,15 +64,13 @@ class Surroundings(Protocol):
 
     def refused(self, to: Binding, error: StreamlogError) -> None: ...
 
-    def dropped(self, copy: Copy) -> None: ...
-
 
 class Subscriptions:
     """The subscriptions, with the mailboxes and the retained messages that serve them."""
 
     def __init__(self, rows: Rows, audiences: Audiences, node: Surroundings) -> None:
         self._rows, self._node = rows, node
-        self.mailboxes = Mailboxes(rows, audiences, node.may_take, node.dropped)
+        self.mailboxes = Mailboxes(rows, audiences, node)
         self.retained, self.shares = RetainedMessages(rows), Shares(SUBSCRIPTIONS_MAX)
         self.by_route: dict[Route, dict[Subscription | Group, None]] = {}
         self.groups: SortedDict[tuple[str, str, str], Group] = SortedDict()
@@ -151,11 +158,18 @@ class Subscriptions:
             self.routes.review([route], self._rows.now_ms)
 
     def publish(
-        self, vhost: str, user: str, data: bytes, *, is_repeated: bool = False
+        self,
+        vhost: str,
+        user: str,
+        data: bytes,
+        if_full: Literal["refuse", "keep", "drop"] = "refuse",
+        *,
+        is_repeated: bool = False,
     ) -> Work[int]:
         """Give a serialized record to its subscribers, and return its QoS. Raises HUB_FULL.
 
-        A repeated message is not sent with QoS 0, because that must never arrive twice.
+        A repeated message is not sent with QoS 0, because that must never arrive twice. `if_full`
+        applies where the operator has chosen that full mailboxes refuse messages.
         """
         (envelope, body), message = opened(data), Message(data)
         key, properties = envelope.routing_key, envelope.properties
@@ -167,10 +181,24 @@ class Subscriptions:
             if ttl_ms < 0:
                 return qos
             message.expires_at_ms = min(self._rows.now_ms + ttl_ms, _TIME_MS_MAX)
+        copies = yield from self.copies_of(vhost, user, envelope, message)
+        if qos and if_full == "refuse":
+            self.mailboxes.check_room(copies)
         if retain and body:
             self.retained.put(Retained(vhost, key, user, message, qos))
         elif retain and (old := self.retained.get(vhost, key)):
             self.retained.delete(old)
+        for copy in copies:
+            if copy.qos or not is_repeated:
+                yield from self.mailboxes.put(copy, is_checked=if_full != "drop")
+        return qos
+
+    def copies_of(
+        self, vhost: str, user: str, envelope: Envelope, message: Message
+    ) -> Work[list[Copy]]:
+        """Return a new copy of a message for each of its subscribers."""
+        key, properties = envelope.routing_key, envelope.properties
+        qos, retain = int(properties.get("qos", 1)), bool(properties.get("retain"))
         copies: dict[Session | Group, Copy] = {}
         for each in self._matching(vhost, key):
             yield
@@ -188,10 +216,7 @@ class Subscriptions:
                 copy.qos = max(copy.qos, min(qos, each.qos))
                 copy.retain |= retain and each.retain_as_published
                 copy.identifiers += each.identifiers
-        for copy in copies.values():
-            if copy.qos or not is_repeated:
-                yield from self.mailboxes.put(copy)
-        return qos
+        return list(copies.values())
 
     def _matching(self, vhost: str, key: str) -> list[Subscription | Group]:
         matcher = self._node.topology.matchers.get((vhost, TOPIC_EXCHANGE))

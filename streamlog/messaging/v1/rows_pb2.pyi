@@ -6,7 +6,7 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Row(_message.Message):
-    __slots__ = ("message", "session", "group", "subscription", "copy", "retained", "receipt", "forward", "sender", "commit")
+    __slots__ = ("message", "session", "group", "subscription", "copy", "retained", "receipt", "forward", "sender", "commit", "chunk")
     MESSAGE_FIELD_NUMBER: _ClassVar[int]
     SESSION_FIELD_NUMBER: _ClassVar[int]
     GROUP_FIELD_NUMBER: _ClassVar[int]
@@ -17,6 +17,7 @@ class Row(_message.Message):
     FORWARD_FIELD_NUMBER: _ClassVar[int]
     SENDER_FIELD_NUMBER: _ClassVar[int]
     COMMIT_FIELD_NUMBER: _ClassVar[int]
+    CHUNK_FIELD_NUMBER: _ClassVar[int]
     message: MessageRow
     session: SessionRow
     group: GroupRow
@@ -27,7 +28,8 @@ class Row(_message.Message):
     forward: ForwardRow
     sender: SenderRow
     commit: CommitRow
-    def __init__(self, message: _Optional[_Union[MessageRow, _Mapping]] = ..., session: _Optional[_Union[SessionRow, _Mapping]] = ..., group: _Optional[_Union[GroupRow, _Mapping]] = ..., subscription: _Optional[_Union[SubscriptionRow, _Mapping]] = ..., copy: _Optional[_Union[CopyRow, _Mapping]] = ..., retained: _Optional[_Union[RetainedRow, _Mapping]] = ..., receipt: _Optional[_Union[ReceiptRow, _Mapping]] = ..., forward: _Optional[_Union[ForwardRow, _Mapping]] = ..., sender: _Optional[_Union[SenderRow, _Mapping]] = ..., commit: _Optional[_Union[CommitRow, _Mapping]] = ...) -> None: ...
+    chunk: ChunkRow
+    def __init__(self, message: _Optional[_Union[MessageRow, _Mapping]] = ..., session: _Optional[_Union[SessionRow, _Mapping]] = ..., group: _Optional[_Union[GroupRow, _Mapping]] = ..., subscription: _Optional[_Union[SubscriptionRow, _Mapping]] = ..., copy: _Optional[_Union[CopyRow, _Mapping]] = ..., retained: _Optional[_Union[RetainedRow, _Mapping]] = ..., receipt: _Optional[_Union[ReceiptRow, _Mapping]] = ..., forward: _Optional[_Union[ForwardRow, _Mapping]] = ..., sender: _Optional[_Union[SenderRow, _Mapping]] = ..., commit: _Optional[_Union[CommitRow, _Mapping]] = ..., chunk: _Optional[_Union[ChunkRow, _Mapping]] = ...) -> None: ...
 
 class MessageRow(_message.Message):
     __slots__ = ("record", "expires_at_ms")
@@ -122,6 +124,38 @@ class CopyRow(_message.Message):
     packet_id: int
     is_released: bool
     def __init__(self, mailbox: _Optional[int] = ..., message: _Optional[int] = ..., qos: _Optional[int] = ..., retain: bool = ..., identifiers: _Optional[_Iterable[int]] = ..., origin: _Optional[int] = ..., packet_id: _Optional[int] = ..., is_released: bool = ...) -> None: ...
+
+class ChunkRow(_message.Message):
+    __slots__ = ("mailbox", "index", "count", "size_bytes", "disk_bytes", "first_offset", "expires_at_ms")
+    MAILBOX_FIELD_NUMBER: _ClassVar[int]
+    INDEX_FIELD_NUMBER: _ClassVar[int]
+    COUNT_FIELD_NUMBER: _ClassVar[int]
+    SIZE_BYTES_FIELD_NUMBER: _ClassVar[int]
+    DISK_BYTES_FIELD_NUMBER: _ClassVar[int]
+    FIRST_OFFSET_FIELD_NUMBER: _ClassVar[int]
+    EXPIRES_AT_MS_FIELD_NUMBER: _ClassVar[int]
+    mailbox: int
+    index: bytes
+    count: int
+    size_bytes: int
+    disk_bytes: int
+    first_offset: int
+    expires_at_ms: int
+    def __init__(self, mailbox: _Optional[int] = ..., index: _Optional[bytes] = ..., count: _Optional[int] = ..., size_bytes: _Optional[int] = ..., disk_bytes: _Optional[int] = ..., first_offset: _Optional[int] = ..., expires_at_ms: _Optional[int] = ...) -> None: ...
+
+class ChunkIndex(_message.Message):
+    __slots__ = ("copies", "messages", "offsets", "choices", "options")
+    COPIES_FIELD_NUMBER: _ClassVar[int]
+    MESSAGES_FIELD_NUMBER: _ClassVar[int]
+    OFFSETS_FIELD_NUMBER: _ClassVar[int]
+    CHOICES_FIELD_NUMBER: _ClassVar[int]
+    OPTIONS_FIELD_NUMBER: _ClassVar[int]
+    copies: _containers.RepeatedScalarFieldContainer[int]
+    messages: _containers.RepeatedScalarFieldContainer[int]
+    offsets: _containers.RepeatedScalarFieldContainer[int]
+    choices: _containers.RepeatedScalarFieldContainer[int]
+    options: _containers.RepeatedCompositeFieldContainer[CopyRow]
+    def __init__(self, copies: _Optional[_Iterable[int]] = ..., messages: _Optional[_Iterable[int]] = ..., offsets: _Optional[_Iterable[int]] = ..., choices: _Optional[_Iterable[int]] = ..., options: _Optional[_Iterable[_Union[CopyRow, _Mapping]]] = ...) -> None: ...
 
 class RetainedRow(_message.Message):
     __slots__ = ("vhost", "key", "user", "message", "qos")

@@ -34,7 +34,7 @@ from streamlog.model.access.entries import (
     User,
 )
 from streamlog.model.access.topic_filters import OWN_LEVEL, FilterAcls, levels_of
-from streamlog.model.internal_topics import ERASURES, MESSAGING, SCHEDULES, SCHEMAS
+from streamlog.model.internal_topics import ERASURES, MAILBOXES, MESSAGING, SCHEDULES, SCHEMAS
 from streamlog.model.messaging.names import TOPIC_EXCHANGE
 
 _IMPLY_DESCRIBE: Final = (Operation.READ, Operation.WRITE, Operation.DELETE, Operation.ALTER)
@@ -140,7 +140,7 @@ class Policy:
         allowing = None
         # These hold data of all topics, subjects or exchanges, whose ACLs a wildcard would bypass.
         by_name_only = (
-            name in (ERASURES, MESSAGING, SCHEDULES, SCHEMAS)
+            name in (ERASURES, MAILBOXES, MESSAGING, SCHEDULES, SCHEMAS)
             and (operation, resource_type) == _READ_TOPIC
         )
         for principal in principals:
@@ -152,7 +152,8 @@ class Policy:
                     return AccessDecision(principals[0], operation, False, acl)
                 if not acl.deny and (named or implied) and (acl.name == name or not by_name_only):
                     allowing = allowing or acl
-        if allowing is None and resource_type not in FIRST_RESOURCE_TYPES:
+        is_for_backups = by_name_only and name == MAILBOXES  # The rest of the hub needs no more.
+        if allowing is None and (is_for_backups or resource_type not in FIRST_RESOURCE_TYPES):
             administers = self.decide(principals, Operation.ALTER, ResourceType.CLUSTER)
             allowing = administers.acl if administers.allowed else None
         return AccessDecision(principals[0], operation, allowing is not None, allowing)

@@ -381,7 +381,7 @@ class NodeConfig:
     groups_replication_factor: int = setting(
         IntegerSetting(3, 1, 7),
         "The number of replicas per partition of the internal topics __consumer_offsets,"
-        " __queues, __schedules, __schemas, __erasures and __messaging."
+        " __queues, __schedules, __schemas, __erasures, __messaging and __mailboxes."
         " The value applies when this node creates one of"
         " those topics."
         " A cluster with fewer hosts uses one replica per host.",
@@ -403,6 +403,20 @@ class NodeConfig:
         IntegerSetting(604_800_000, 60_000, 365 * 86_400_000),
         "How long an unused transactional id is remembered. Its producer must then be initialized"
         " again.",
+        live=True,
+    )
+    mqtt_backlog_max_bytes: int = setting(
+        IntegerSetting(4 * GIB, KIB, 1 << 40),
+        "How much may wait for one MQTT session or shared subscription. Each QoS 1 or 2 message"
+        " counts with its topic and its properties. Large backlogs are kept on disk. Give all nodes"
+        " the same value, because any of them may keep the sessions.",
+        live=True,
+    )
+    mqtt_backlog_overflow: str = setting(
+        ChoiceSetting("refuse", ("refuse", "drop")),
+        "What happens to a message when one of its MQTT subscribers has reached"
+        " mqtt.backlog.max.bytes. With refuse, its publisher gets an error, and no MQTT subscriber"
+        " gets it. With drop, the full subscriber misses it, which is counted and logged.",
         live=True,
     )
     groups_consumer_session_timeout_ms: int = setting(

@@ -1164,8 +1164,8 @@ SECTIONS: Final[tuple[tuple[str, tuple[MetricInfo, ...]], ...]] = (
                 "streamlog_messaging_messages_total",
                 _C,
                 "Messages by what has happened to them on this node: published, unroutable,"
-                " refused, delivered, acknowledged, requeued, rejected, expired, maxlen (over a"
-                " queue's length limit), delivery_limit, dropped (for a full MQTT session) or"
+                " refused, delivered, acknowledged, requeued, rejected, expired (also with its MQTT"
+                " session), maxlen (over a queue's length limit), delivery_limit, dropped (for a full MQTT session) or"
                 " skipped (for a slow or unreachable subscriber that does not acknowledge).",
                 "Unroutable messages matched no binding. For refused ones, the log event"
                 " messages_refused gives the reason.",

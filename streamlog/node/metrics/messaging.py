@@ -56,7 +56,9 @@ def sample_messaging(samples: Samples, messaging: Messaging) -> None:
 def _sample_hub(samples: Samples, hub: Hub, now_ms: float) -> None:
     found = totals(hub, now_ms)
     samples.number("streamlog_mqtt_sessions", found.sessions)
-    samples.number("streamlog_mqtt_full_sessions", len(hub.state.mailboxes.nearly_full))
+    mailboxes = hub.state.mailboxes
+    full = sum(map(mailboxes.is_nearly_full, mailboxes.with_messages))
+    samples.number("streamlog_mqtt_full_sessions", full)
     samples.number("streamlog_mqtt_retained_messages", found.retained)
     samples.number("streamlog_mqtt_stuck_destinations", len(found.problems))
     for name, limit in sorted(found.limits.items()):

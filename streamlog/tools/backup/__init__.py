@@ -4,8 +4,9 @@
 - `patient_store` repeats the requests that a busy store has refused.
 - `calls` talks to the cluster, whose side is `streamlog.backup`.
 - `saving` makes a backup, and `partition_copy` brings the copy of one partition up to a cut.
-- `queue_hold` keeps stored queues from deleting messages meanwhile.
+- `queue_hold` keeps stored queues and the hub from deleting messages meanwhile.
 - `verifying` checks a backup.
 - `plan` decides what a restore does, and `restoring` does it. `renumbering` gives saved state the new
   topic ids, and `sieving` removes erased records. `messaging` chooses the exchanges and their queues.
+  `backlogs` finds the messages that waited on disk for MQTT subscribers.
 """

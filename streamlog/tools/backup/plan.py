@@ -175,7 +175,8 @@ def _settings(saved: SavedTopic, choice: Choice) -> dict[str, str]:
 
 
 def _chosen(manifest: Manifest, choice: Choice) -> list[SavedTopic]:
-    names = [each.topic.name for each in manifest.topics]
+    topics = [each for each in manifest.topics if each.topic.name != internal_topics.MAILBOXES]
+    names = [each.topic.name for each in topics]
     for pattern in (*choice.topics, *choice.excluded):
         if not any(fnmatchcase(name, pattern) for name in names):
             advice = (
@@ -184,7 +185,7 @@ def _chosen(manifest: Manifest, choice: Choice) -> list[SavedTopic]:
             raise _refusal(f"backup {manifest.number} has no topic {pattern!r}", advice)
     chosen = [
         each
-        for each, name in zip(manifest.topics, names, strict=True)
+        for each, name in zip(topics, names, strict=True)
         if any(fnmatchcase(name, pattern) for pattern in choice.topics or "*")
         and not any(fnmatchcase(name, pattern) for pattern in choice.excluded)
     ]
@@ -281,7 +282,7 @@ def _plan_hub(plan: Plan, saved: State, present: State, users: set[str]) -> None
     for piece in saved.hub:
         if (user := piece.session.user) not in users and not user.startswith(OIDC):
             unknown.add(user)
-        elif key_of(piece) not in existing:
+        elif piece.HasField("chunk") or key_of(piece) not in existing:
             plan.state.hub.append(piece)
         elif piece.copies:  # The hub knows which of these an interrupted restore has left out.
             plan.state.hub.add(message=piece.message, number=piece.number, copies=piece.copies)

@@ -23,7 +23,7 @@ class QueueHold:
     hold_id: int
     has_begun: bool = False
     is_needed: bool = True
-    """Whether the backup includes any stored queue."""
+    """Whether the backup includes any stored queue, or MQTT messages on disk."""
 
 
 @asynccontextmanager

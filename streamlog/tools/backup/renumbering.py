@@ -16,7 +16,7 @@ from streamlog.queues.v1.queues_pb2 import QueueChange
 
 
 def pieces_of(state: State, ids: Mapping[int, int]) -> Iterator[State]:
-    """Yield the pieces for RestoreState, in an order in which they can be stored."""
+    """Yield the pieces for RestoreState in an order in which they can be stored, but not the hub's."""
     yield from (State(erasures=[each]) for each in state.erasures)
     yield from _schemas(state)
     for group in map(deepcopy, state.groups):
@@ -29,7 +29,6 @@ def pieces_of(state: State, ids: Mapping[int, int]) -> Iterator[State]:
         yield State(scheduled=[{"topic_id": ids[change.topic_id], "added": change.added}])
     # These come last, because a stored queue creates its native queue if that is missing.
     yield from (State(messaging=[each]) for each in state.messaging)
-    yield from (State(hub=[each]) for each in state.hub)
 
 
 def _schemas(state: State) -> Iterator[State]:

@@ -25,6 +25,7 @@ from streamlog.model.errors import Reason
 from streamlog.model.internal_topics import ERASURES
 from streamlog.model.settings.topic import RESTORE_IN_PROGRESS
 from streamlog.storage.history.rewriter import SPAN_MAX
+from streamlog.tools.backup.backlogs import needed_topics, saved_backlogs
 from streamlog.tools.backup.calls import Calls, Cut
 from streamlog.tools.backup.messaging import is_of_queue
 from streamlog.tools.backup.plan import SOURCES, Choice, Plan, PlannedTopic, plan_restore
@@ -79,6 +80,7 @@ class Restorer:
         if erase:
             await self._learn_erasures(plan, target, choice)
         needed = Manifest(topics=[each.saved for each in plan.topics])
+        needed.topics.extend(needed_topics(manifest, plan.state))
         check = partial(damaged_objects, tally=self._tally) if verify else missing_objects
         for problem in await check(repository, needed):
             raise problem
@@ -145,10 +147,12 @@ class Restorer:
         self._tally.begin("restoring offsets, queues and schemas")
         ids = plan.present_ids | {each.saved.topic.topic_id: each.topic_id for each in plan.topics}
         pieces = (each.SerializeToString(deterministic=True) for each in pieces_of(plan.state, ids))
-        for some in _requests(pieces, PIECES_MAX):
-            await self._calls.at_any(
-                pb.RestoreStateRequest(state=b"".join(some)), pb.RestoreStateResponse
-            )
+        await self._store(pieces)
+        async with saved_backlogs(
+            self._repository, needed_topics(plan.manifest, plan.state)
+        ) as log:
+            hub = (State(hub=[log.filled(each)]) for each in plan.state.hub)
+            await self._store(each.SerializeToString(deterministic=True) for each in hub)
         await self._add_access([each for each in plan.state.access if each.HasField("quota")])
         # Stored queues begin to work now, and may forward messages to the other topics.
         for topic in sorted(plan.topics, key=lambda each: is_of_queue(each.saved.topic)):
@@ -158,6 +162,12 @@ class Restorer:
                 name=topic.name, set=retention, unset=[RESTORE_IN_PROGRESS]
             )
             await self._calls.at_any(request, admin.AlterTopicResponse)
+
+    async def _store(self, pieces: Iterable[bytes]) -> None:
+        for some in _requests(pieces, PIECES_MAX):
+            await self._calls.at_any(
+                pb.RestoreStateRequest(state=b"".join(some)), pb.RestoreStateResponse
+            )
 
     async def _add_access(
         self, entries: Sequence[AccessEntry], *, validate_only: bool = False

@@ -16,7 +16,7 @@ from streamlog.backup.v1.manifest_pb2 import Manifest, SavedPartition, SavedStat
 from streamlog.backup.v1.state_pb2 import Erasure, State, Topic
 from streamlog.client import TopicUnknown
 from streamlog.model.command_failure import CommandFailed
-from streamlog.model.internal_topics import ERASURES
+from streamlog.model.internal_topics import ERASURES, MAILBOXES
 from streamlog.model.settings.topic import RESTORE_IN_PROGRESS, TopicConfig
 from streamlog.tools.backup.calls import Calls, Cut
 from streamlog.tools.backup.messaging import CATALOG, is_of_queue
@@ -99,7 +99,9 @@ class Saver:
             cut = await self._calls.cut(self._excluded, known, hold.hold_id)
             hold.has_begun = CATALOG in cut.versions
             base = await self._manifest_of(cut, number, base, writer)
-            hold.is_needed = any(is_of_queue(each.topic) for each in base.topics)
+            hold.is_needed = any(
+                is_of_queue(e.topic) or e.topic.name == MAILBOXES for e in base.topics
+            )
             if not (overtaken := await self._copy(base, writer, is_exact=done < EXACT_ROUNDS)):
                 return base
         raise CommandFailed(

@@ -51,9 +51,9 @@ class OperatedWorld(MessagingWorld):
 
 
 @contextmanager
-def operated(nodes=1):
+def operated(nodes=1, **settings):
     with silence():
-        world = OperatedWorld(nodes=nodes)
+        world = OperatedWorld(nodes=nodes, **settings)
         world.log_in(world.admin)
         try:
             yield world

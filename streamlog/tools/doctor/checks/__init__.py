@@ -163,7 +163,7 @@ CHECKS: Final = (
     Check(_WARNING, messaging.messaging_near_limit,
           "At the limit, clients cannot declare anything new."),
     Check(_WARNING, mqtt.mqtt_sessions_full,
-          "A full session loses new messages, even those with QoS 1 or 2."),
+          "A full session stops the publishers of its topics, or misses their messages."),
     Check(_WARNING, mqtt.mqtt_not_forwarded,
           "These messages take up memory, and do not reach their topic or queue."),
     Check(_WARNING, mqtt.mqtt_near_limit,

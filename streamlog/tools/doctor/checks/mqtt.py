@@ -13,7 +13,7 @@ USED_PERCENT_MAX: Final = 80
 
 
 def mqtt_sessions_full(facts: Facts) -> Iterator[Symptom]:
-    """Find the sessions that drop messages, or soon will."""
+    """Find the sessions that are full, or soon will be."""
     if sessions := sorted(facts.messaging.full_sessions, key=lambda each: -each.dropped):
         names = first_of([repr(each.client_id) for each in sessions])
         dropped = counted(sum(each.dropped for each in sessions), "message")

@@ -5,11 +5,15 @@ import pytest
 from streamlog.backup.v1.backup_service_pb2 import RestoreStateRequest, RestoreStateResponse
 from streamlog.backup.v1.state_pb2 import State
 from streamlog.client import ClientError
+from streamlog.messaging.hub import chunks, spill
+from streamlog.messaging.hub.rows import Chunk
 from streamlog.model.command_failure import CommandFailed
+from streamlog.model.internal_topics import MAILBOXES
 from tests.support.cluster_versions import release_with
 from tests.support.simulated.devices import Device, hub_state, will
 from tests.support.simulated.messaging_world import Client, subscribe_durably
 from tests.unit.streamlog.backup import test_saved_messaging
+from tests.unit.streamlog.messaging.test_backlogs import incompressible, offline, rows_of
 
 make_world = test_saved_messaging.make_world
 
@@ -82,3 +86,28 @@ def test_durable_subscriptions_and_delayed_messages_return_with_their_user(world
     target.restore()
     subscribe_durably(client := Client(target, 1, "u", "/"))
     assert [each.body for each in client.take(40)] == [b"m"]
+
+
+def test_backlogs_on_disk_are_saved_while_their_subscribers_take_them(
+    world, make_world, monkeypatch
+):
+    monkeypatch.setattr(spill, "SPILL_BYTES", 4_000)
+    monkeypatch.setattr(chunks, "CHUNK_COPIES", 7)
+    for name, group in (("one", ""), ("two", ""), ("worker", "g")):
+        offline(world, name, group=group)
+    (sender := Device(world)).publish(*(sent := incompressible(30)))
+    world.run(1)
+    sender.publish(b"in memory")
+
+    def take_all():
+        assert [len(Device(world, name).drain()) for name in ("one", "two", "worker")] == [31] * 3
+        world.run(15)
+
+    world.save_around(take_all)
+    target = make_world(source=world)
+    target.restore()
+    assert MAILBOXES not in target.topics()
+    target.run(1)
+    assert rows_of(target, Chunk)
+    for name in ("one", "two", "worker"):
+        assert Device(target, name).drain() == [*sent, b"in memory"]

@@ -4,11 +4,11 @@ from dataclasses import astuple
 
 import pytest
 
-from streamlog.messaging.hub import inspection, mailboxes
+from streamlog.messaging.hub import inspection
 from tests.support.doctor_commands import proves
 from tests.support.simulated.devices import Device, hub_node, hub_state, will
 from tests.support.simulated.messaging_operator import operated
-from tests.support.simulated.messaging_world import numbered, subscribe_durably
+from tests.support.simulated.messaging_world import subscribe_durably
 from tests.unit.streamlog.messaging.test_messaging_metrics import scrape
 
 
@@ -185,22 +185,23 @@ def test_a_new_user_does_not_inherit_the_sessions_of_a_deleted_one(world):
 
 @pytest.mark.long
 @proves("mqtt_sessions_full", "mqtt session list", "mqtt session delete")
-def test_a_session_is_reported_before_and_while_it_drops(world, monkeypatch):
-    monkeypatch.setattr(mailboxes, "MAILBOX_BYTES_MAX", 2_000)
-    monkeypatch.setattr(mailboxes, "NEARLY_FULL_BYTES", 1_600)
-    away, sender = Device(world, "away"), Device(world)
-    away.subscribe()
-    away.drop()
-    for dropped in (0, 4):
-        sender.publish(*numbered(0, 4))
-        (found,) = world.finds("mqtt_sessions_full")
-        assert f"('away'), with {dropped} messages dropped" in found.problem
-        metrics = scrape(world)
-        assert (metrics["mqtt_full_sessions"], metrics["messages_total dropped"]) == (1, dropped)
-    assert "away" in world.type(found.command)
-    world.type("streamlog mqtt session delete away -y")
-    world.finds()
-    assert scrape(world)["mqtt_full_sessions"] == 0
+@pytest.mark.parametrize("overflow", ["refuse", "drop"])
+def test_a_session_is_reported_before_and_while_it_is_full(overflow):
+    with operated(mqtt_backlog_max_bytes=1_024, mqtt_backlog_overflow=overflow) as world:
+        away, sender = Device(world, "away"), Device(world)
+        away.subscribe()
+        away.drop()
+        for dropped in (0, 4 * (overflow == "drop")):
+            sender.publish(*[bytes(200)] * 4)
+            (found,) = world.finds("mqtt_sessions_full")
+            assert f"('away'), with {dropped} messages dropped" in found.problem
+            metrics = scrape(world)
+            assert metrics["mqtt_full_sessions"] == 1
+            assert metrics["messages_total dropped"] == dropped
+        assert "away" in world.type(found.command)
+        world.type("streamlog mqtt session delete away -y")
+        world.finds()
+        assert scrape(world)["mqtt_full_sessions"] == 0
 
 
 @pytest.mark.long

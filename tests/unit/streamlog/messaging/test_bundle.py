@@ -203,7 +203,8 @@ def test_a_queue_that_moves_during_a_commit_does_not_wait_for_its_timeout(three)
         three.run(0.001 * step)
         move(three)
         three.wait(lambda: bool(outcome))  # noqa: B023
-        assert (outcome, bodies(results := client.take(0.3))) == (["OK"], [b"q"])
+        results = client.take(0.3)
+        assert (outcome, bodies(results)) == (["OK"], [b"q"])
         assert three.scheduler.now - began < 1
         client.settle(results)
 

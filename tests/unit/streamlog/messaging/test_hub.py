@@ -70,25 +70,12 @@ def test_a_refused_qos_2_message_is_repeated_only_where_it_was_refused(world, cl
     assert (client.drain(), device.drain()) == ([b"2"], [b"1", b"2"])
 
 
-def test_a_full_session_misses_new_messages_and_nobody_else_suffers(world, monkeypatch):
-    monkeypatch.setattr(mailboxes, "MAILBOX_BYTES_MAX", 1_000)
-    away, present = Device(world, "away"), Device(world, "present")
-    away.subscribe()
-    away.drop()
-    present.subscribe()
-    for body in numbered(0, 5):
-        assert (present.publish(body), present.drain()) == (["OK"], [body])
-    assert hub_state(world).by_vhost["/"]["admin", "away"].dropped == 3
-    assert world.parts(1).messaging.core.destinations.counters["dropped"] == 3
-    assert Device(world, "away").drain() == numbered(0, 2)
-
-
 def test_abandoned_sessions_leave_room_for_connected_ones(world):
     away, present = Device(world, "away"), Device(world, "present")
     hub_state(world).mailboxes.memory.limit = 2_000
     away.subscribe()
     away.drop()
-    present.publish(*numbered(0, 9))
+    assert present.publish(*numbered(0, 9))[2:] == ["HUB_FULL"] * 7
     present.subscribe("b")
     present.publish(*numbered(0, 9), key="b")
     assert present.drain() == numbered(0, 9)

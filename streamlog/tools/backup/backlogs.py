@@ -1,0 +1,91 @@
+"""Finds the messages that waited on disk for MQTT subscribers, so that a restore can send them.
+
+A backup saves `__mailboxes` like any other topic. The restored hub writes a log of its own, so each
+saved chunk is sent with its messages. Their offsets are scattered, so they are read from a
+temporary file.
+"""
+
+from __future__ import annotations
+
+import tempfile
+from bisect import bisect_right
+from collections.abc import AsyncIterator, Sequence
+from contextlib import asynccontextmanager
+from functools import lru_cache
+from typing import IO, Final
+
+from streamlog.backup.v1.manifest_pb2 import Manifest, SavedTopic
+from streamlog.backup.v1.state_pb2 import State
+from streamlog.messaging.hub.chunk_index import decode_index, message_in
+from streamlog.messaging.v1.saved_pb2 import SavedPiece
+from streamlog.model.batch import BatchHeader, iterate_frames
+from streamlog.model.command_failure import CommandFailed
+from streamlog.model.internal_topics import MAILBOXES
+from streamlog.model.record_set import decode_payload, new_decompressor
+from streamlog.tools.backup.repository import Repository
+from streamlog.v1.record_pb2 import Record
+
+CACHED_BATCHES: Final = 128
+
+
+def needed_topics(manifest: Manifest, state: State) -> list[SavedTopic]:
+    """Return the saved `__mailboxes` if restoring this state needs it."""
+    is_needed = any(each.HasField("chunk") for each in state.hub)
+    return [each for each in manifest.topics if is_needed and each.topic.name == MAILBOXES]
+
+
+class SavedBacklogs:
+    """The saved records of `__mailboxes`."""
+
+    def __init__(self, file: IO[bytes]) -> None:
+        self._file, self._decompressor = file, new_decompressor()
+        self._batches: list[tuple[int, int, int, BatchHeader]] = []
+        """The first offset of each batch, the place and the size of its payload, and its header."""
+        self._records = lru_cache(CACHED_BATCHES)(self._decoded)
+
+    def add(self, frames: bytes) -> None:
+        """Take the next frames. Raises OSError."""
+        for at, header in iterate_frames(frames):
+            if header.record_count and not header.control:
+                place = self._file.tell()
+                size_bytes = self._file.write(header.payload(frames, at))
+                self._batches.append((header.base_offset, place, size_bytes, header))
+        self._file.flush()
+
+    def filled(self, piece: SavedPiece) -> SavedPiece:
+        """Return a piece with the messages of its chunk, if it has one."""
+        if not piece.HasField("chunk"):
+            return piece
+        filled = SavedPiece(chunk={}, number=piece.number, copies=piece.copies)
+        for entry in decode_index(piece.chunk.index):
+            index = bisect_right(self._batches, entry.offset, key=lambda each: each[0]) - 1
+            record = self._records(index).get(entry.offset) if index >= 0 else None
+            if (message := message_in(record, entry)) is not None:
+                qos, retain, identifiers = entry.options
+                copy = filled.backlog.add(message=message).copies.add(qos=qos, retain=retain)
+                copy.mailbox[:], copy.identifiers[:] = piece.copies[0].mailbox, identifiers
+        return filled
+
+    def _decoded(self, index: int) -> dict[int, Record]:
+        base_offset, place, size_bytes, header = self._batches[index]
+        self._file.seek(place)
+        about = header.codec, header.uncompressed_bytes, self._decompressor
+        records = decode_payload(self._file.read(size_bytes), *about).records
+        return {base_offset + each.offset_delta: each for each in records}
+
+
+@asynccontextmanager
+async def saved_backlogs(
+    repository: Repository, topics: Sequence[SavedTopic]
+) -> AsyncIterator[SavedBacklogs]:
+    """Read the result of `needed_topics`. Raises CommandFailed or StoreFailed."""
+    with tempfile.SpooledTemporaryFile(1 << 20) as file:
+        backlogs = SavedBacklogs(file)
+        for chunk in [each for topic in topics for each in topic.partitions[0].chunks]:
+            frames = await repository.read(chunk.part, "the waiting messages of MQTT sessions")
+            try:
+                backlogs.add(frames)
+            except OSError as error:
+                why = f"the waiting messages of MQTT sessions do not fit into a temporary file: {error}"
+                raise CommandFailed(f"{why}; set TMPDIR to a folder with more room") from None
+        yield backlogs

@@ -93,7 +93,7 @@ class Queue:
         self.group: Group | None = None
         """It is set if the queue is the consumer group of a Redis stream."""
         if queue.head.HasField("group"):
-            self.group = Group(stored, queue, self.workers, intake, topic_access)
+            self.group = Group(stored, queue, self.workers, intake, topic_access, self.staging)
 
     @property
     def definition(self) -> pb.QueueDefinition:

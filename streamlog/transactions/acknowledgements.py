@@ -48,6 +48,9 @@ class Acknowledgements(Forwarding[QueueCoordinator]):
         serial = await self._own.join(at, writer) if request.HasField("writer") else 0
         rows = [queue.group and queue.group.pending.row_of(id_from(e)) for e in request.entries]
         ids += [range(row, row + 1) for row in rows if row is not None]
+        # Of two clients that acknowledge an entry, the second must be told that it was not pending.
+        counted = queue.staging.staged_ids(writer.producer.producer_id) if rows else set()
+        were_pending = [row is not None and row not in counted for row in rows]
         try:
             if serial:
                 staged = Staged(transactional_id=writer.transactional_id, serial=serial)
@@ -56,7 +59,7 @@ class Acknowledgements(Forwarding[QueueCoordinator]):
                 queue.acknowledge(ids)
         finally:  # A deposed coordinator could refuse for no reason.
             await queue.workers.commits.wait()
-        return pb.AcknowledgeResponse(were_pending=[row is not None for row in rows])
+        return pb.AcknowledgeResponse(were_pending=were_pending)
 
     async def end(self, at: Partition, marker: pb.MarkerRequest) -> None:
         coordinator = self._coordinator(at)

@@ -47,6 +47,11 @@ class Staging:
         self.by_producer[producer_id] = staged
         self._changed[producer_id] = staged.SerializeToString()
 
+    def staged_ids(self, but_for: int = 0) -> set[int]:
+        """Return the messages that transactions have staged, except for that of one producer."""
+        others = (each.bounds for key, each in self.by_producer.items() if key != but_for)
+        return {id_ for each in others for run in map(range, each[::2], each[1::2]) for id_ in run}
+
     def _check_open(self, ids: Sequence[range]) -> None:
         queue = self._queue
         for _, _, row in [found for each in ids for found in queue.rows_of(each)]:

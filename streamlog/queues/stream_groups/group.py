@@ -11,6 +11,7 @@ from streamlog.model.text import duration_text
 from streamlog.partitions.leader_calls import unavailable
 from streamlog.queues.core.dispatcher import Dispatcher, allows_runs
 from streamlog.queues.core.pending import Pending
+from streamlog.queues.core.staging import Staging
 from streamlog.queues.core.state import DELAYED, READY, QueueState
 from streamlog.queues.intake import Intake
 from streamlog.queues.stream_groups.new_entries import NewEntries
@@ -38,7 +39,9 @@ class Group:
         workers: Workers,
         intake: Intake,
         topic_access: TopicAccess,
+        staging: Staging,
     ) -> None:
+        self._staging = staging
         self._queue, self._intake, self._topic_access = dispatcher, intake, topic_access
         self._commits, self._now = workers.commits, workers.moment
         self.topic_id = dispatcher.head.group.topic_id
@@ -121,7 +124,9 @@ class Group:
         pending = self.pending
         match request.verb:
             case pb.GROUP_VERB_ACKNOWLEDGE:
-                return sum(pending.close(id_from(each), "acknowledged") for each in request.ids)
+                ids = [id_from(each) for each in request.ids]
+                counted = self._staging.staged_ids() & set(map(pending.row_of, ids))
+                return sum(pending.close(each, "acknowledged") for each in ids) - len(counted)
             case pb.GROUP_VERB_ADD_HOLDER:
                 if is_new := request.holder not in pending.holders:
                     pending.see(request.holder, self._now().wall_ms)

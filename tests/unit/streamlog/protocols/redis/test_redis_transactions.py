@@ -3,6 +3,7 @@
 import pytest
 
 from tests.support.simulated.redis_world import command
+from tests.unit.streamlog.messaging.test_bundle import hold_commits
 
 
 def execute(client, *lines):
@@ -80,3 +81,21 @@ def test_a_node_that_dies_during_exec_leaves_all_of_it_or_nothing(world):
         world.cluster.start(world.node(1))
         world.run(3)
     assert seen == {(0, 0, 0), (1, 1, -1)}
+
+
+@pytest.mark.parametrize("in_multi", [True, False])
+def test_only_one_of_two_clients_is_told_that_it_has_acknowledged_an_entry(
+    world, monkeypatch, in_multi
+):
+    first, second = world.redis(), world.redis()
+    lines = "RPUSH l a", f"XACK in g {pending_entry(first)}"
+    first.ask("RPUSH l 0")
+    held = hold_commits(monkeypatch)
+    first.write(*map(command, ("MULTI", *lines, "EXEC")))
+    world.wait(lambda: len(held) == 2)
+    second.write(*map(command, ("MULTI", *lines, "EXEC") if in_multi else lines[1:]))
+    world.run(0.5)
+    held.clear()
+    world.run(1)
+    assert first.replies[-1][1] == 1
+    assert (second.replies[-1][1] if in_multi else second.replies[-1]) == 0

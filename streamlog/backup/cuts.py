@@ -50,8 +50,8 @@ from streamlog.model.internal_topics import (
     TRANSACTIONS,
     is_internal,
 )
-from streamlog.model.messaging.names import is_queue_topic
 from streamlog.model.partitioning import PartitionId
+from streamlog.model.settings.topic import QUEUE
 from streamlog.partitions.leader_calls import LeaderCalls, unavailable
 from streamlog.partitions.partition import Partition
 from streamlog.partitions.per_partition import WIDTH_MAX
@@ -206,7 +206,7 @@ class Cuts:
                 found[to] = await self._calls.call(to, _BOUNDS, request, state_pb2.Bounds)
             except StreamlogError:
                 topic = metadata.topics[to[0]]
-                if is_last or not is_queue_topic(topic.name, topic.config.segment_bytes):
+                if is_last or metadata.purpose_of(topic) != QUEUE:
                     raise
 
         for attempt in range(1, QUEUE_ATTEMPTS + 1):

@@ -20,8 +20,9 @@ from streamlog.cluster.metadata.state import MetadataState, Node, Partition, Top
 from streamlog.cluster.remembered_nodes import RememberedAddress
 from streamlog.cluster.topic_changes import TopicChanges
 from streamlog.model.access.policy import Policy
-from streamlog.model.cluster_version import CONTROLLER_REPORTS, version_needed
+from streamlog.model.cluster_version import CONTROLLER_REPORTS, PURPOSES, version_needed
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.purposes import settings_for
 from streamlog.model.settings.address import CLIENTS
 from streamlog.model.settings.node import NodeConfig
 
@@ -156,6 +157,16 @@ class ClusterView:
         """Return the number of hosts of all known nodes. An unregistered node counts as one."""
         sharing = len(self.nodes()) - host_count(self.nodes())
         return len(self._others) + 1 - sharing
+
+    def purpose_of(self, topic: Topic) -> str:
+        """Return what a topic was created for."""
+        return self._state.purpose_of(topic) if self._state else topic.config.purpose
+
+    def settings_for(self, purpose: str) -> dict[str, str]:
+        """Return the settings of a new topic for a queue or a stream."""
+        state = self._state
+        version = max(state.cluster_version, state.newest_version) if state else 0
+        return settings_for(purpose, is_known=version >= PURPOSES)
 
     def topic(self, name: str) -> Topic | None:
         """Return the topic with this name, or None."""

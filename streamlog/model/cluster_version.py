@@ -34,6 +34,7 @@ previous release.
 | 17 | the list of the nodes that hold a stored queue's messages (ADR 66) |
 | 18 | queues and the hub as parts of transactions (ADR 74) |
 | 18 | the backlogs of MQTT sessions on disk (ADR 75) |
+| 18 | the setting `purpose` of topics, which raising the version gives to existing ones |
 
 A new cluster starts with the newest version that its first node supports.
 """
@@ -71,6 +72,7 @@ LAST_ERASURE: Final = 17
 QUEUE_RECIPIENTS: Final = 17
 QUEUE_TRANSACTIONS: Final = 18
 MAILBOXES_ON_DISK: Final = 18
+PURPOSES: Final = 18
 NEWEST: Final = 18
 """The newest version that this release supports. New features check
 `MetadataState.cluster_version`.

@@ -11,7 +11,7 @@ actual and the desired members count.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Iterator
 from dataclasses import dataclass
 
 from replication.runtime.machine import Decision
@@ -35,11 +35,13 @@ from streamlog.cluster.metadata.records import (
     RemoveNode,
     SetControllers,
     SetNodeCondition,
+    TopicConfigured,
 )
 from streamlog.cluster.metadata.replay import registered_node, was_done
 from streamlog.cluster.metadata.state import MetadataState, Node, NodeCondition, Partition
-from streamlog.model.cluster_version import HOSTS, LISTENERS, version_needed
+from streamlog.model.cluster_version import HOSTS, LISTENERS, PURPOSES, version_needed
 from streamlog.model.errors import FORCE_ADVICE, Reason, StreamlogError
+from streamlog.model.purposes import with_purpose
 
 CONTROLLERS_MAX = 7
 
@@ -396,8 +398,17 @@ def raise_cluster_version(state: MetadataState, command: RaiseClusterVersion) ->
             f"cluster version {version} is not known to all nodes ({known}): start the new release on"
             " every node first",
         )
-    record = ClusterVersionRaised(version, command.request_id)
-    return Decision(() if command.validate_only else (record,), ClusterVersion(version))
+    marks = _purposes(state) if state.cluster_version < PURPOSES <= version else ()
+    records = (*marks, ClusterVersionRaised(version, command.request_id))
+    return Decision(() if command.validate_only else records, ClusterVersion(version))
+
+
+def _purposes(state: MetadataState) -> Iterator[Record]:
+    """Give the topics of queues and streams the setting that marks them from now on."""
+    for topic in state.topics.values():
+        if state.purpose_of(topic) != topic.config.purpose:
+            overrides = with_purpose(topic.name, dict(topic.overrides))
+            yield TopicConfigured(topic.topic_id, tuple(sorted(overrides.items())), 0)
 
 
 def _listed(nodes: Iterable[NodeId]) -> str:

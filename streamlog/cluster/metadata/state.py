@@ -22,7 +22,8 @@ from functools import lru_cache
 from replication.interning import interned
 from replication.types import DirectoryId, GroupId, Membership, NodeId, Position, Replica, ReplicaId
 from streamlog.model.access.entries import AccessEntry
-from streamlog.model.cluster_version import FIRST
+from streamlog.model.cluster_version import FIRST, PURPOSES
+from streamlog.model.purposes import former_purpose
 from streamlog.model.settings.topic import TopicConfig
 
 RECENT_REQUESTS_MAX = 1_024
@@ -250,6 +251,11 @@ class MetadataState:
     """The key from which all nodes derive the same salt for an unknown user. It is empty if
     `access` was never changed.
     """
+
+    def purpose_of(self, topic: Topic) -> str:
+        """Return what a topic was created for."""
+        is_set = self.cluster_version >= PURPOSES
+        return topic.config.purpose if is_set else former_purpose(topic.name, topic.config)
 
     @property
     def newest_version(self) -> int:

@@ -36,9 +36,11 @@ from streamlog.cluster.metadata.relocation import candidates, in_service, undrai
 from streamlog.cluster.metadata.replay import grown_topic, new_topic, was_done
 from streamlog.cluster.metadata.state import MetadataState, Topic
 from streamlog.model import shares
-from streamlog.model.cluster_version import DENSE_OFFSETS
+from streamlog.model.cluster_version import DENSE_OFFSETS, PURPOSES
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.internal_topics import is_internal
+from streamlog.model.purposes import with_purpose
+from streamlog.model.settings.topic import RESTORE_ID
 
 SLOT_BITS: Final = 12
 """A new topic's `slot_bits`. Only the 4,096th control entry in a row takes an offset, and offsets end
@@ -80,7 +82,10 @@ def create_topic(state: MetadataState, command: CreateTopic) -> Decision[Record]
         _check_room_for_topic(state, command.user)
         _check_room_for_partitions(state, command.user, command.partition_count, 0)
     _check_nodes(state, command.replication_factor, command.avoided_nodes)
-    overrides, _ = changed_overrides((), command.overrides, (), state.cluster_version)
+    wanted = command.overrides
+    if RESTORE_ID in wanted and state.cluster_version >= PURPOSES:
+        wanted = with_purpose(command.name, wanted)
+    overrides, _ = changed_overrides((), wanted, (), state.cluster_version)
     record = TopicCreated(
         state.next_topic_id,
         command.name,

@@ -22,9 +22,10 @@ from streamlog.messaging.waiting import is_temporary
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.arguments import queue_options
 from streamlog.model.messaging.entries import Leftover, Queue, key_of
-from streamlog.model.messaging.names import NATIVE_PREFIX, SEGMENT_BYTES, is_queue_topic
+from streamlog.model.messaging.names import NATIVE_PREFIX
 from streamlog.model.partitioning import PartitionId
 from streamlog.model.settings.queue import PRIORITIES
+from streamlog.model.settings.topic import QUEUE
 from streamlog.partitions.leader_calls import unavailable
 from streamlog.queues.coordinator import QueueCoordinator, unknown_queue
 from streamlog.queues.queue import Queue as NativeQueue
@@ -34,11 +35,6 @@ from streamlog.serving.error_mapping import to_streamlog_error
 from streamlog.v1 import queue_service_pb2 as pb
 
 UNSETTLED_MAX: Final = 50_000
-_TOPIC_SETTINGS: Final = {
-    "retention.ms": "-1",
-    "retention.bytes": "-1",
-    "segment.bytes": str(SEGMENT_BYTES),
-}
 _QUEUE_SETTINGS: Final = {
     "max.deliveries": "-1",
     "breaker.percent": "-1",
@@ -81,9 +77,7 @@ class Storage:
     def check_unused(self, queue: Queue) -> None:
         """Refuse a new queue whose topic somebody else has created, because it would consume that."""
         topic = self._view.topic(queue.stored_name)
-        if topic and (
-            len(topic.partitions) > 1 or not is_queue_topic(topic.name, topic.config.segment_bytes)
-        ):
+        if topic and (len(topic.partitions) > 1 or self._view.purpose_of(topic) != QUEUE):
             why = f"queue {queue.name!r} needs the topic {topic.name}, which has another purpose"
             raise StreamlogError(Reason.DECLARATION_CONFLICT, why)
 
@@ -130,12 +124,12 @@ class Storage:
     async def _create_topic(self, name: str, user: str) -> None:
         """Prefer the nodes of the queue's coordinator, which saves each message two network hops."""
         beside = self._view.partition(*await self.partition_of(name))
-        nodes = beside.node_ids if beside else ()
+        nodes, settings = beside.node_ids if beside else (), self._view.settings_for(QUEUE)
         fits = len(nodes) == self._cluster.operations.default_replication_factor
         for assigned in ([Assignment(name, 0, nodes)] * fits, []):
             try:
                 await self._cluster.create_topic(
-                    name, partition_count=1, overrides=_TOPIC_SETTINGS, assigned=assigned, user=user
+                    name, partition_count=1, overrides=settings, assigned=assigned, user=user
                 )
                 break
             except StreamlogError as error:

@@ -29,21 +29,13 @@ from streamlog.model.access.rules import Usage
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.entries import TOPIC
 from streamlog.model.messaging.values import to_text
-from streamlog.model.settings.topic import TopicConfig
+from streamlog.model.settings.topic import STREAM, TopicConfig
 from streamlog.partitions.append import writable_config
 from streamlog.partitions.keys import missing_key
 from streamlog.v1.record_pb2 import Record
 
-SEGMENT_BYTES: Final = 31 << 20
-"""The `segment.bytes` of a topic that was created as a stream. The unusual value marks it as one."""
 AUDITED_MAX: Final = 1_000
 """The most streams for which a session remembers that the audit log has its trimming additions."""
-_TOPIC_SETTINGS: Final = {
-    "retention.ms": "-1",
-    "retention.bytes": "-1",
-    "segment.bytes": str(SEGMENT_BYTES),
-    "message.timestamp.type": "append",
-}
 
 
 class Streams:
@@ -104,14 +96,15 @@ class Streams:
         if cluster.view.topic(name) is None:
             self.check("declare", key)
             create = partial(cluster.create_topic, name, partition_count=1, user=self._guard.user)
-            create = partial(create, overrides=_TOPIC_SETTINGS)
+            settings = cluster.view.settings_for(STREAM) | {"message.timestamp.type": "append"}
+            create = partial(create, overrides=settings)
             await self._change("CreateTopic", name, create, Reason.TOPIC_EXISTS)
         return self._stream(await cluster.wait_for_topic(name, NEW_TOPIC_MS))
 
     async def deletable(self, key: bytes) -> Topic | None:
         """Return the topic that `delete` would delete, or raise the error that it would raise."""
         topic = await self._topic(key, "delete")
-        if topic and topic.config.segment_bytes != SEGMENT_BYTES:
+        if topic and self._core.view.purpose_of(topic) != STREAM:
             why = f"topic {topic.name} was not created as a stream; use `streamlog topic delete`"
             raise StreamlogError(Reason.INVALID_REQUEST, why)
         return topic

@@ -13,8 +13,6 @@ DEFAULT_VHOST: Final = "/"
 NAME_BYTES_MAX: Final = 255
 STORED_PREFIX: Final = "mq."
 """The prefix of the topics and native queues that hold stored queues."""
-SEGMENT_BYTES: Final = 15 << 20
-"""The `segment.bytes` of those topics. The unusual value tells them from the topics of users."""
 TOPIC_PREFIX: Final = "streamlog.topic."
 """With this prefix, a topic can be named as a binding's queue, or as a binding's source exchange."""
 NATIVE_PREFIX: Final = "streamlog.queue."
@@ -65,11 +63,6 @@ def check_not_native(queue: str) -> None:
 def stored_name(vhost: str, queue: str) -> str:
     """Return `mq.VHOST.QUEUE`, which names a queue's topic, its native queue and its ACLs."""
     return f"{STORED_PREFIX}{_vhost_part(vhost)}.{_legal(queue, 'a-zA-Z0-9._-', 110)}"
-
-
-def is_queue_topic(name: str, segment_bytes: int) -> bool:
-    """Return whether a topic with this name and setting was created for a stored queue."""
-    return name.startswith(STORED_PREFIX) and segment_bytes == SEGMENT_BYTES
 
 
 def exchange_resource(vhost: str, exchange: str) -> str:

@@ -36,6 +36,7 @@ from streamlog.model.settings.topic import (
     MAX_LAG,
     MIN_LAG,
     POLICY,
+    PURPOSE,
     REMOTE_STORAGE,
     RESTORE_SETTINGS,
     TOPIC_SETTINGS,
@@ -79,6 +80,7 @@ _NATIVE_ONLY: Final = (
     KEY_VALIDATION,
     VALUE_VALIDATION,
     *RESTORE_SETTINGS,
+    PURPOSE,
 )
 """The settings that are hidden from Kafka's clients. Kafka has nothing like them, so tools that
 copy settings to Kafka would fail on these keys.

@@ -36,6 +36,10 @@ RESTORE_ID: Final = "restore.id"
 RESTORE_IN_PROGRESS: Final = "restore.in.progress"
 RESTORE_SETTINGS: Final = (RESTORE_ID, RESTORE_IN_PROGRESS)
 """These hold the state of a restore, so tools that copy or declare settings leave them out."""
+PURPOSE: Final = "purpose"
+GENERAL: Final = "general"
+QUEUE: Final = "queue"
+STREAM: Final = "stream"
 REMOTE_STORAGE: Final = "remote.storage.enable"
 
 
@@ -198,6 +202,12 @@ class TopicConfig:
         _LocalLimitSetting(UNLIMITED, 0, 2**62, unlimited=UNLIMITED),
         "How much data each partition keeps on the nodes' disks if remote.storage.enable is set."
         " Older segments move to the object store. Allow for two more segments on each disk.",
+    )
+    purpose: str = setting(
+        ChoiceSetting(GENERAL, (GENERAL, QUEUE, STREAM)),
+        "What the topic was created for. The cluster sets it to queue for the topic of a stored"
+        " queue, and to stream for one that a Redis client has created. Redis's DEL deletes only"
+        " the topics of streams.",
     )
 
     def __post_init__(self) -> None:

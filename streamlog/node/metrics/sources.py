@@ -14,10 +14,9 @@ from streamlog.cluster.metadata.state import NodeCondition
 from streamlog.cluster.view import ClusterView
 from streamlog.model.access.rules import Usage
 from streamlog.model.errors import Reason
-from streamlog.model.messaging.names import is_queue_topic
 from streamlog.model.node_security import NodeSecurity
 from streamlog.model.settings.node import NodeConfig
-from streamlog.model.settings.topic import UNLIMITED
+from streamlog.model.settings.topic import QUEUE, UNLIMITED
 from streamlog.model.subjects import REGISTRY_BYTES_MAX
 from streamlog.model.version import VERSION
 from streamlog.node.calls import CallCounters
@@ -120,7 +119,7 @@ def _sample_topics(samples: Samples, counters: TrafficCounters, view: ClusterVie
     for topic_id, counted in counters.topics():
         topic = view.topic_by_id(topic_id)
         assert topic is not None
-        if is_queue_topic(topic.name, topic.config.segment_bytes):
+        if view.purpose_of(topic) == QUEUE:
             continue  # A sum would drop when a queue is deleted, which a counter must not.
         for name, value in (
             ("streamlog_produce_batches_total", counted.produced_batches),
@@ -206,7 +205,7 @@ def _sample_use(samples: Samples, view: ClusterView, survey: Survey) -> None:
     for topic_id, use in survey.use_by_topic.items():
         topic = view.topic_by_id(topic_id)
         if topic is not None:  # Else it was deleted, and its files are about to go.
-            is_of_queue = is_queue_topic(topic.name, topic.config.segment_bytes)
+            is_of_queue = view.purpose_of(topic) == QUEUE
             uses.setdefault(QUEUE_TOPICS if is_of_queue else topic.name, []).append(use)
             if (kept_ms := topic.config.effective_retention_ms) != UNLIMITED:
                 samples.number("streamlog_topic_retention_seconds", kept_ms / 1_000, topic.name)

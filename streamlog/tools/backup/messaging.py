@@ -27,8 +27,9 @@ from streamlog.model.messaging.names import (
     DELAY_PREFIX,
     FORWARDER_PREFIX,
     STORED_PREFIX,
-    is_queue_topic,
 )
+from streamlog.model.purposes import former_purpose
+from streamlog.model.settings.topic import QUEUE as OF_QUEUE
 from streamlog.model.settings.topic import TopicConfig
 from streamlog.queues.core.definition import bound_topics
 from streamlog.queues.v1.queues_pb2 import QueueChange
@@ -39,7 +40,7 @@ CATALOG: Final = f"{MESSAGING}/0"
 
 def is_of_queue(topic: Topic) -> bool:
     """Return whether a topic was created for a stored queue."""
-    return is_queue_topic(topic.name, TopicConfig.from_stored(topic.settings).segment_bytes)
+    return former_purpose(topic.name, TopicConfig.from_stored(topic.settings)) == OF_QUEUE
 
 
 class SavedCatalog:

@@ -21,6 +21,7 @@ from streamlog.model.command_failure import CommandFailed
 from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.entries import Queue
 from streamlog.model.messaging.names import FORWARDER_PREFIX
+from streamlog.model.purposes import without_purpose
 from streamlog.model.settings.kafka_topic import DECLARED
 from streamlog.model.settings.topic import RESTORE_ID, RESTORE_IN_PROGRESS, UNLIMITED, TopicConfig
 from streamlog.model.text import duration_text, first_of
@@ -171,7 +172,8 @@ def _settings(saved: SavedTopic, choice: Choice) -> dict[str, str]:
         for key, text in saved.topic.settings.items()
         if key.removeprefix(DECLARED) not in choice.settings
     }
-    return {**kept, **choice.settings}
+    name, chosen = saved.topic.name, choice.settings
+    return without_purpose(name, {**kept, **chosen})
 
 
 def _chosen(manifest: Manifest, choice: Choice) -> list[SavedTopic]:

@@ -13,7 +13,7 @@ from streamlog.model.internal_topics import is_internal
 from streamlog.model.messaging.names import STORED_PREFIX
 from streamlog.model.redaction import REDACTED, is_secret_name, redact_urls
 from streamlog.model.settings.queue import QUEUE_SETTINGS
-from streamlog.model.settings.topic import RESTORE_SETTINGS, TOPIC_SETTINGS
+from streamlog.model.settings.topic import PURPOSE, RESTORE_SETTINGS, TOPIC_SETTINGS
 from streamlog.tools.concurrency import for_each
 
 SECTIONS: Final = ("topics", "queues", "acls", "quotas")
@@ -25,7 +25,7 @@ MANAGERS: Final = {
 """These keep changing state in the topics and queues with a prefix, which a file would overwrite."""
 MANAGED_PREFIXES: Final = tuple(MANAGERS)
 DECLARABLE: Final = {
-    key: each for key, each in TOPIC_SETTINGS.items() if key not in RESTORE_SETTINGS
+    key: each for key, each in TOPIC_SETTINGS.items() if key not in (*RESTORE_SETTINGS, PURPOSE)
 }
 """The topic settings that a file manages."""
 CALLS_AT_ONCE: Final = 4

@@ -1,0 +1,43 @@
+"""Says what the setting `purpose` means, and what it is for topics from before cluster version 18.
+
+Those are recognized by the unusual segment sizes with which they were created. Raising the cluster
+version, or restoring such a topic, gives it the setting.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from streamlog.model.messaging.names import STORED_PREFIX
+from streamlog.model.settings.topic import GENERAL, PURPOSE, QUEUE, STREAM, TopicConfig
+
+_SEGMENT_BYTES: Final = {QUEUE: 15 << 20, STREAM: 31 << 20}
+
+
+def settings_for(purpose: str, *, is_known: bool) -> dict[str, str]:
+    """Return the settings of a new topic. `is_known` says whether all nodes know `purpose`."""
+    kept = {"retention.ms": "-1", "retention.bytes": "-1"}
+    kept["segment.bytes"] = str(_SEGMENT_BYTES[purpose])
+    return kept | {PURPOSE: purpose} if is_known else kept
+
+
+def former_purpose(name: str, config: TopicConfig) -> str:
+    """Return the purpose of a topic that may be older than the setting."""
+    if config.purpose != GENERAL:
+        return config.purpose
+    if config.segment_bytes == _SEGMENT_BYTES[QUEUE] and name.startswith(STORED_PREFIX):
+        return QUEUE
+    return STREAM if config.segment_bytes == _SEGMENT_BYTES[STREAM] else GENERAL
+
+
+def with_purpose(name: str, settings: Mapping[str, str]) -> dict[str, str]:
+    """Return the settings of an older topic with its purpose."""
+    purpose = former_purpose(name, TopicConfig.from_stored(settings))
+    return {**settings} if purpose == GENERAL else {**settings, PURPOSE: purpose}
+
+
+def without_purpose(name: str, settings: Mapping[str, str]) -> dict[str, str]:
+    """Leave the purpose out if `with_purpose` finds it again, so that older releases accept the rest."""
+    rest = {key: text for key, text in settings.items() if key != PURPOSE}
+    return rest if with_purpose(name, rest) == settings else {**settings}

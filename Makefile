@@ -18,7 +18,7 @@ unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help install proto kafka-protocol pages proto-baseline buf typescript-example toolchains test-clients test-lowest test-newest demo test test-long lint check sim \
   test-all test-faults test-simulated test-exhaustive exhaustive-simulated exhaustive-real exhaustive-faults exhaustive-sqs \
-  test-engines test-kafka test-queues test-sqs test-amqp test-mqtt test-stomp test-jms test-pubsub test-redis test-nats test-servicebus test-pairs test-console compatibility docs pictures wheels release sanitize crash-states storm fuzz bench bench-tiered cluster clean
+  test-engines test-kafka test-queues test-sqs test-amqp test-mqtt test-stomp test-jms test-pubsub test-redis test-nats test-servicebus test-pairs test-console compatibility docs pictures wheels release sanitize crash-states storm soak fuzz bench bench-tiered cluster clean
 
 help:
 	@grep -hE '^[a-z-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:[^#]*## /\t/' | expand -t 17
@@ -312,6 +312,10 @@ crash-states: install
 # Kill nodes, revoke permissions and change certificates on three real nodes: MINUTES=10 SEED=1.
 storm: install
 	$(BIN)/python -m jepsen_like.storm $(if $(MINUTES),--minutes $(MINUTES)) $(if $(SEED),--seed $(SEED))
+
+# Run all protocols at once on three real nodes under faults: MINUTES=60 SEED=1.
+soak: install
+	$(BIN)/python -m tests.soak $(if $(MINUTES),--minutes $(MINUTES)) $(if $(SEED),--seed $(SEED))
 
 # Feed mutated input to the decoders: MINUTES=60 SEED=1, and TARGET for a single decoder.
 fuzz: install

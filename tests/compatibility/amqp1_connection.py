@@ -1,6 +1,7 @@
-"""A blocking AMQP 1.0 connection, for the parts of an archive that JMS and Service Bus write."""
+"""A blocking AMQP 1.0 connection, for the archives and the soak."""
 
 import socket
+from collections import Counter
 from contextlib import contextmanager
 from itertools import count
 
@@ -23,6 +24,7 @@ class Connection:
 
     def __init__(self, stream):
         self._stream, self._handles, self._ids = stream, count(), count()
+        self._transfers, self._counts = 0, Counter()
         self._greet(SASL_HEADER)
         self._write("sasl-init", mechanism="ANONYMOUS")
         self._read("sasl-outcome")
@@ -46,6 +48,7 @@ class Connection:
             _, frame, payload = decode_frame(size + self._stream.read(int.from_bytes(size) - 4))
             error = getattr(frame, "error", None)
             assert not error, error.description
+            self._transfers += bool(frame and frame.kind == "transfer")
             if frame and frame.kind == kind:
                 return frame, payload
 
@@ -61,8 +64,13 @@ class Connection:
         target = compose("target", address=address)
         return self._attach(name, is_receiver=True, source=source, target=target)
 
+    def sender(self, address):
+        return self._attach(is_receiver=False, target=compose("target", address=address))
+
     def send(self, address, data):
-        handle = self._attach(is_receiver=False, target=compose("target", address=address))
+        self.transfer(self.sender(address), data)
+
+    def transfer(self, handle, data):
         self._write("transfer", data, handle=handle, delivery_id=next(self._ids))
         assert self._read("disposition")[0].state.kind == "accepted"
 
@@ -70,6 +78,16 @@ class Connection:
         self._write("flow", handle=handle, link_credit=amount, **WINDOWS)
         payloads = [self._read("transfer")[1] for _ in range(amount)]
         return [Reader(each, Sections(each).body[0].value_at).value() for each in payloads]
+
+    def accepting(self, handle):
+        """Yield the next message of a link, and accept it afterwards."""
+        counts = {"next_incoming_id": self._transfers, "delivery_count": self._counts[handle]}
+        self._write("flow", handle=handle, link_credit=1, **WINDOWS, **counts)
+        frame, payload = self._read("transfer")
+        self._counts[handle] += 1
+        yield Reader(payload, Sections(payload).body[0].value_at).value()
+        outcome = {"settled": True, "state": compose("accepted")}
+        self._write("disposition", is_receiver=True, first=frame.delivery_id, **outcome)
 
     def detach(self, handle, *, closed):
         self._write("detach", handle=handle, closed=closed)

@@ -46,7 +46,8 @@ class Acknowledgements(Forwarding[QueueCoordinator]):
         queue, writer = await self._coordinator(at).queue(request.queue), request.writer
         ids = await queue.messages_of(request.receipts[:])
         serial = await self._own.join(at, writer) if request.HasField("writer") else 0
-        rows = [queue.group and queue.group.pending.row_of(id_from(e)) for e in request.entries]
+        group = queue.group
+        rows = [group.pending.row_of(id_from(each)) if group else None for each in request.entries]
         ids += [range(row, row + 1) for row in rows if row is not None]
         # Of two clients that acknowledge an entry, the second must be told that it was not pending.
         counted = queue.staging.staged_ids(writer.producer.producer_id) if rows else set()

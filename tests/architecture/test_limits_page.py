@@ -28,12 +28,11 @@ from streamlog.gateways.registry import application as registry_gateway
 from streamlog.gateways.sqs import attributes, call, resources, sending
 from streamlog.groups import membership
 from streamlog.messaging import (
-    bundle,
-    destinations,
-    flow,
+    core as messaging_core,
 )
 from streamlog.messaging import (
-    core as messaging_core,
+    destinations,
+    flow,
 )
 from streamlog.messaging import (
     subscription as messaging_subscription,
@@ -70,6 +69,8 @@ from streamlog.messaging.streams import groups as stream_groups
 from streamlog.messaging.streams import reading as stream_reading
 from streamlog.messaging.streams.group_reading import GROUP_REPLY_BYTES
 from streamlog.messaging.streams.stream import COUNTED_RECORDS_MAX
+from streamlog.messaging.transactions import bundle
+from streamlog.messaging.transactions import producers as own_producers
 from streamlog.model import batch, kafka_compression, record_filter, record_set, schedule, subjects
 from streamlog.model.access import checks as access_checks
 from streamlog.model.access import tokens
@@ -263,7 +264,8 @@ CONSTANTS = {
     "Messages that wait for a slow MQTT connection": inbox.INBOX_BYTES_MAX,
     "Retained messages in the cluster": retained.RETAINED_BYTES_MAX,
     "Unfinished QoS 2 messages of publishers": forwards.FORWARDS_BYTES_MAX,
-    "Messages of one STOMP or AMQP 1.0": bundle.BUNDLE_BYTES_MAX,
+    "Messages of one transaction that are delayed": bundle.HUB_BYTES_MAX,
+    "Commits with several destinations": own_producers.PRODUCERS_MAX,
     "Messages in one transient queue": memory_store.QUEUE_BYTES_MAX,
     "Messages in all transient queues": memory_store.NODE_BYTES_MAX,
     "Published data of one connection": flow.SESSION_BYTES_MAX,

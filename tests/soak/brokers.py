@@ -212,7 +212,7 @@ class Mqtt(Workload):
 
     @contextmanager
     def receiving(self, _node):
-        yield lambda: time.sleep(1) or ()
+        yield lambda: () * self.ends.wait(1)
 
 
 class MqttOnce(Mqtt):

@@ -75,8 +75,8 @@ class KafkaTransactions(Native):
 
             def take():
                 if (record := consumer.poll(1)) and not record.error():
-                    halves.add(half := (record.partition(), number_in(record.value())))
-                    if (1 - half[0], half[1]) in halves:
+                    halves.add(half := (record.partition() == 1, number_in(record.value())))
+                    if (not half[0], half[1]) in halves:
                         yield half[1]
 
             yield take

@@ -96,7 +96,7 @@ class Chunks:
             entries[:0] = decode_index(chunk.index)
             size_bytes, disk_bytes = size_bytes + chunk.size_bytes, disk_bytes + chunk.disk_bytes
             ends_ms.append(chunk.expires_at_ms)
-        for row in (*earlier, *copies):
+        for row in list[Copy | Chunk]([*earlier, *copies]):
             self._mailboxes.delete(row, keeps_place=row.number == entries[0].copy)
             yield
         self._add(mailbox, entries, size_bytes, disk_bytes, min(ends_ms) and max(ends_ms))
@@ -213,7 +213,7 @@ class Chunks:
 
     def first_needed(self, end: int) -> int:
         """Return the lowest offset to which a chunk refers, or else `end`."""
-        return min([end, *(offset for offset, _ in self._mailboxes.chunks[:1])])
+        return min([end, *(int(offset) for offset, _ in self._mailboxes.chunks[:1])])
 
     def give_up_below(self, end: int) -> Work[int]:
         """Stop using the records below `first_needed`, and return that offset."""

@@ -27,10 +27,13 @@ def small_steps(monkeypatch):
 @pytest.fixture
 def make():
     worlds = []
+
+    def new(**settings):
+        worlds.append(MessagingWorld(nodes=1, **settings))
+        return worlds[-1]
+
     with silence():
-        yield (
-            lambda nodes=1, **more: worlds.append(MessagingWorld(nodes=nodes, **more)) or worlds[-1]
-        )
+        yield new
         for each in worlds:
             each.dispose()
 

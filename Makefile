@@ -302,7 +302,7 @@ sim: install  ## Simulate clusters under faults: SEEDS=300 START=0, BUDGET_MIN=8
 	  $(if $(STRIKES),--strikes $(STRIKES)) $(if $(OPERATIONS),--operations $(OPERATIONS)) \
 	  $(if $(LOAD_MS),--load-ms $(LOAD_MS)) $(if $(PRODUCERS),--producers $(PRODUCERS)) \
 	  $(if $(CONSUMERS),--consumers $(CONSUMERS)) $(if $(GROUPS),--groups $(GROUPS)) \
-	  $(if $(MEMBERS),--members $(MEMBERS)),--start $(or $(START),0) $(if $(CLOSED),--closed) $(if $(KAFKA),--kafka) $(if $(QUEUES),--queues) $(if $(COMPACTION),--compaction) $(if $(TIERED),--tiered) $(if $(MESSAGING),--messaging) $(if $(MQTT),--mqtt) $(if $(TRANSACTIONS),--transactions) \
+	  $(if $(MEMBERS),--members $(MEMBERS)),--start $(or $(START),0) $(if $(CLOSED),--closed) $(if $(KAFKA),--kafka) $(if $(QUEUES),--queues) $(if $(COMPACTION),--compaction) $(if $(TIERED),--tiered) $(if $(MESSAGING),--messaging) $(if $(MQTT),--mqtt) $(if $(PROTOCOLS),--protocols) $(if $(TRANSACTIONS),--transactions) \
 	  $(if $(BUDGET_MIN),--minutes $(BUDGET_MIN),--seeds $(or $(SEEDS),300)))
 
 # Recover thousands of disk states that a power cut may leave: STATES=8000 SEED=1.

@@ -41,6 +41,9 @@ def main() -> int:
     parser.add_argument("--tiered", action="store_true", help="only seeds with an object store")
     parser.add_argument("--messaging", action="store_true", help="only seeds with exchanges")
     parser.add_argument("--mqtt", action="store_true", help="only seeds with MQTT clients")
+    parser.add_argument(
+        "--protocols", action="store_true", help="only seeds with the other messaging protocols"
+    )
     one = parser.add_argument_group("one seed, maybe with less of it")
     one.add_argument("--seed", type=int, help="run it twice and print its trace")
     one.add_argument("--shrink", type=int, metavar="SEED", help="shrink a failing seed")

@@ -33,6 +33,7 @@ from streamlog.access.ports import AccessPorts
 from streamlog.extensions import compiled_sieve
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.address import KAFKA, MQTT, ListenerConfig
+from streamlog.model.settings.listener_protocols import MESSAGING_PORTS
 from streamlog.model.settings.node import NodeConfig
 from streamlog.node.metrics.counters import NodeCounters
 from streamlog.node.parts import NodeParts
@@ -42,6 +43,7 @@ from streamlog.storage.identity import IdentityRefused
 PORT: Final = 9092
 KAFKA_PORT: Final = 19_092
 MQTT_PORT: Final = 1883
+PROTOCOL_LISTENERS: Final = ("amqp", "stomp", "servicebus", "redis", "nats")
 REFUSALS: Final = (ReplicationError, StreamlogError, IdentityRefused)
 """The errors with which a node refuses to start or continue. `streamlog server` prints them."""
 DISK_ERRORS: Final = (*REFUSALS, OSError)
@@ -472,6 +474,10 @@ def node_config(options: SimOptions, number: int) -> NodeConfig:
     if options.mqtt:
         address = f"node{number}:{MQTT_PORT}"
         listener = ListenerConfig("mqtt", MQTT, address, address)
+        config = replace(config, listeners=(*config.listeners, listener))
+    for name in PROTOCOL_LISTENERS if options.protocols else ():
+        address = f"node{number}:{MESSAGING_PORTS[name]}"
+        listener = ListenerConfig(name, name, address, address)
         config = replace(config, listeners=(*config.listeners, listener))
     if options.closed:
         return replace(config, authentication="required", session_lifetime_ms=SESSION_LIFETIME_MS)

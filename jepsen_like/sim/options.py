@@ -122,6 +122,30 @@ MQTT_COUNTED: Final = (
 )
 """The counters of the situations that those seeds must reach."""
 
+PROTOCOLS_FROM: Final = 7_000_000
+"""The first of the seeds that run the clients of all other messaging protocols instead."""
+
+PROTOCOLS_COUNTED: Final = (
+    *(f"sent by {each}" for each in ("AMQP", "STOMP", "JMS", "Service Bus", "Redis", "NATS")),
+    *(f"redelivered to {each}" for each in ("AMQP", "STOMP", "JMS", "Service Bus")),
+    *(f"committed by {each}" for each in ("AMQP", "STOMP", "JMS", "Redis")),
+    *(f"heard by {each}" for each in ("Redis", "NATS", "a queue group")),
+    "delivered to Redis",
+    "crossed protocols",
+    "connection dropped",
+    "connection lost",
+    "own node killed",
+    "rolled back",
+    "commit unanswered",
+    "message lock lost",
+    "session lock lost",
+    "session cannot be locked",
+    "entry read again",
+    "entry claimed",
+    "pending entry listed",
+)
+"""The counters of the situations that those seeds must reach."""
+
 RANGES: Final = {
     "sparse": range(SPARSE_FROM, QUEUES_FROM),
     "queues": range(QUEUES_FROM, COMPACTION_FROM),
@@ -129,7 +153,8 @@ RANGES: Final = {
     "transactions": range(TRANSACTIONS_FROM, TIERED_FROM),
     "tiered": range(TIERED_FROM, MESSAGING_FROM),
     "messaging": range(MESSAGING_FROM, MQTT_FROM),
-    "mqtt": range(MQTT_FROM, 1 << 62),
+    "mqtt": range(MQTT_FROM, PROTOCOLS_FROM),
+    "protocols": range(PROTOCOLS_FROM, 1 << 62),
 }
 """The seeds of each workload that has its own, by the name of its option."""
 
@@ -356,6 +381,8 @@ class SimOptions:
     """Whether the run has clients of the messaging core. See `messaging`."""
     mqtt: bool = False
     """Whether the run has MQTT listeners and devices. See `mqtt`."""
+    protocols: bool = False
+    """Whether the run has the listeners and clients of the other protocols. See `protocols`."""
     compaction: bool = False
     """Whether the run has a compacted topic, and Kafka listeners. See `compaction_clients`."""
     transactions: bool = False
@@ -508,7 +535,8 @@ def _with_messaging(draw: _Draw, options: SimOptions) -> SimOptions:
     return replace(
         options,
         messaging=options.seed < MQTT_FROM,
-        mqtt=options.seed >= MQTT_FROM,
+        mqtt=options.seed in RANGES["mqtt"],
+        protocols=options.seed in RANGES["protocols"],
         faults=faults,
         load_ms=1_000.0 * load_s,
         fault_pause_ms=(0.0, 1_000.0 * pause_s),

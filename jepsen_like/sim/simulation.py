@@ -9,7 +9,7 @@
 | own | Every partition of every consumer group has an owner, and every member knows what it owns. |
 | finish | The producers have an outcome for everything that they sent. |
 | work off | If there is a queue, its workers have emptied it. |
-| end messaging | If there are exchanges or MQTT clients, all messages have arrived, and the closed connections have left nothing. |
+| end messaging | If there are exchanges or clients of a messaging protocol, all messages have arrived, and the closed connections have left nothing. |
 | end transactions | If there are transactions, all have ended, the pipelines have copied everything, and all readers have it. |
 | commit | The consumer groups have committed all acknowledged records, and their members have left. |
 | drain | A reader has read every partition to its end. |
@@ -64,6 +64,7 @@ from jepsen_like.sim.options import (
     COMPACTION_COUNTED,
     MESSAGING_COUNTED,
     MQTT_COUNTED,
+    PROTOCOLS_COUNTED,
     ROT,
     TIERED_COUNTED,
     TRANSACTION_TOPICS,
@@ -73,6 +74,7 @@ from jepsen_like.sim.options import (
 )
 from jepsen_like.sim.ports.fabric import Fabric
 from jepsen_like.sim.ports.scheduler import Livelock, Scheduler, silence
+from jepsen_like.sim.protocols.clients import ProtocolClients
 from jepsen_like.sim.trace import EXPLAINED_BY_ROT, Trace, TraceLog
 from streamlog.storage.damage import DamagedRange
 
@@ -188,11 +190,13 @@ class Simulation:
         self.operator = GroupOperator(self.groups)
         self.access = AccessClients(self.cluster, self.workload) if options.closed else None
         self.queues = QueueClients(self.cluster, self.workload) if options.queues else None
-        self.messaging: MessagingClients | MqttClients | None = None
+        self.messaging: MessagingClients | MqttClients | ProtocolClients | None = None
         if options.messaging:
             self.messaging = MessagingClients(self.cluster, self.workload, self._until)
         elif options.mqtt:
             self.messaging = MqttClients(self.cluster, self.workload, self._until)
+        elif options.protocols:
+            self.messaging = ProtocolClients(self.cluster, self.workload, self._until)
         self.compaction: CompactionClients | None = None
         if options.compaction:
             self.compaction = CompactionClients(self.cluster, self.workload)
@@ -586,7 +590,7 @@ def _run(outcome: Outcome, simulation: Simulation) -> None:
         outcome.counts["objects written"] = simulation.tiers.counts["put"]
     if clients is not None:
         outcome.violations.extend(clients.violations())
-        counted = (*MESSAGING_COUNTED, *MQTT_COUNTED)
+        counted = (*MESSAGING_COUNTED, *MQTT_COUNTED, *PROTOCOLS_COUNTED)
         for name, number in clients.load.counts.items():
             (outcome.strikes if name in counted else outcome.counts)[name] = number
     if simulation.compaction is not None:

@@ -40,7 +40,7 @@ WITH_TRANSACTIONS: Final = {
 def entries(options: SimOptions) -> Iterator[AccessEntry]:
     """Yield each user's password, API key and ACLs."""
     users = WITH_QUEUES if options.queues else WITH_COMPACTION if options.compaction else RIGHTS
-    users = WITH_MESSAGING if options.messaging or options.mqtt else users
+    users = WITH_MESSAGING if options.messaging or options.mqtt or options.protocols else users
     for user, rights in (WITH_TRANSACTIONS if options.transactions else users).items():
         yield with_password(user)[0]
         yield with_key(user)[0]

@@ -2,5 +2,5 @@
 
 `clients` starts and drops each `connection`. They record `evidence`, which `checks` judges. After
 the last connection has closed, `remains` looks for anything that was left behind. The seeds of
-MQTT use the same `stage`.
+MQTT and of the other protocols use the same `stage`.
 """

@@ -83,23 +83,15 @@ class Delivery:
 
 
 @dataclass(slots=True)
-class Evidence:
-    """Everything that the checks need."""
+class Copies:
+    """The copies of messages that the hosts of queues have sent, as `stamping` records them."""
 
-    publishes: dict[int, Publish] = field(default_factory=dict)
-    changes: dict[str, dict[str, list[Change]]] = field(default_factory=dict)
-    """The changes of the bindings of DIRECT, by routing key and destination."""
-    deliveries: list[Delivery] = field(default_factory=list)
     unbroken: dict[int, list[int]] = field(default_factory=dict)
     """For each sent copy, the earlier copies whose links its host still had at that moment."""
     first_sent: dict[tuple[str, int], int] = field(default_factory=dict)
     """When any host first sent a message, by queue and message."""
     stored_twice: list[tuple[str, int]] = field(default_factory=list)
     """The queue and the message, whenever one host has sent a message under two ids."""
-    logged: list[int] = field(default_factory=list)
-    """The messages in LOG, in order."""
-    may_double: list[str] = field(default_factory=lambda: [FORWARDED])
-    """The queues that may store a message more than once."""
     moment: int = 0
 
     def now(self) -> int:
@@ -108,9 +100,26 @@ class Evidence:
         return self.moment
 
 
+@dataclass(slots=True)
+class Evidence(Copies):
+    """Everything that the checks need."""
+
+    publishes: dict[int, Publish] = field(default_factory=dict)
+    changes: dict[str, dict[str, list[Change]]] = field(default_factory=dict)
+    """The changes of the bindings of DIRECT, by routing key and destination."""
+    deliveries: list[Delivery] = field(default_factory=list)
+    logged: list[int] = field(default_factory=list)
+    """The messages in LOG, in order."""
+    may_double: list[str] = field(default_factory=lambda: [FORWARDED])
+    """The queues that may store a message more than once."""
+
+
 @contextmanager
-def stamping(evidence: Evidence) -> Iterator[None]:
-    """Append to the body of each delivered copy the moment at which it leaves its host."""
+def stamping(evidence: Copies) -> Iterator[None]:
+    """Add to the body of each delivered copy the moment at which it leaves its host.
+
+    A body that ends with enough spaces keeps its length.
+    """
     receive = Host.receive
     copies: dict[tuple[Host, bytes], dict[int, Attachment]] = {}
     ids: dict[tuple[Host, bytes], bytes] = {}
@@ -124,7 +133,7 @@ def stamping(evidence: Evidence) -> Iterator[None]:
             evidence.unbroken[sent] = [at for at, by in earlier.items() if by in host.attachments]
             earlier[sent] = to
             evidence.first_sent.setdefault((host.queue.name, int(record.value)), sent)
-            record.value += b" %d" % sent
+            record.value = (b"%d %d" % (int(record.value), sent)).ljust(len(record.value))
         send(response)
 
     def tapped(host: Host, attachment: Attachment, request: pb.CarryRequest) -> None:

@@ -30,6 +30,7 @@ from jepsen_like.sim.options import (
     GROUP_FAULTS,
     MESSAGING_COUNTED,
     MQTT_COUNTED,
+    PROTOCOLS_COUNTED,
     QUEUES_FROM,
     RANGES,
     TIERED_COUNTED,
@@ -141,6 +142,7 @@ class Totals:
     tiered_seeds: int = 0
     messaging_seeds: int = 0
     mqtt_seeds: int = 0
+    protocol_seeds: int = 0
 
     def add(self, summary: Summary) -> None:
         """Add the result of one seed."""
@@ -150,6 +152,7 @@ class Totals:
         self.tiered_seeds += summary.seed in RANGES["tiered"]
         self.messaging_seeds += summary.seed in RANGES["messaging"]
         self.mqtt_seeds += summary.seed in RANGES["mqtt"]
+        self.protocol_seeds += summary.seed in RANGES["protocols"]
         self.seeds += 1
         self.strikes.update(summary.strikes)
         self.counts.update(summary.counts)
@@ -176,6 +179,8 @@ class Totals:
             never += never_struck(self.strikes, MESSAGING_COUNTED)
         if self.mqtt_seeds >= COVERAGE_SEEDS:
             never += never_struck(self.strikes, MQTT_COUNTED)
+        if self.protocol_seeds >= COVERAGE_SEEDS:
+            never += never_struck(self.strikes, PROTOCOLS_COUNTED)
         return [name for name in never if name not in impossible]
 
     @property
@@ -198,6 +203,8 @@ class Totals:
             lines.append(f"messaging: {struck_shown(self.strikes, MESSAGING_COUNTED)}")
         if self.mqtt_seeds:
             lines.append(f"mqtt: {struck_shown(self.strikes, MQTT_COUNTED)}")
+        if self.protocol_seeds:
+            lines.append(f"protocols: {struck_shown(self.strikes, PROTOCOLS_COUNTED)}")
         if self.never_struck:
             lines.append(f"NEVER TRIED: {', '.join(self.never_struck)}")
         return "\n".join(lines)

@@ -27,10 +27,12 @@ IN_CI = [
     ONE_OF_EACH["journal-not-fsynced"],
     ONE_OF_EACH["kafka-retry-stored-twice"],
     ONE_OF_EACH["messaging-retry-stored-twice"],
+    ONE_OF_EACH["nats-pong-before-stored"],
     ONE_OF_EACH["queue-settled-before-commit"],
+    ONE_OF_EACH["servicebus-session-granted-twice"],
     *{type(bug.way): bug for bug in BUGS}.values(),
 ]
-"""One bug for each of the simulator's workloads, and one for each way to look for a bug."""
+"""At least one bug for each of the simulator's workloads, and one for each way to look for a bug."""
 
 
 @pytest.mark.parametrize(

@@ -13,6 +13,7 @@ from jepsen_like.sim.options import (
     COMPACTION_FROM,
     MESSAGING_FROM,
     MQTT_FROM,
+    PROTOCOLS_FROM,
     QUEUES_FROM,
     SPARSE_FROM,
     TIERED_FROM,
@@ -44,6 +45,8 @@ COMPACTION_TIERS: dict[int, pytest.MarkDecorator | tuple[()]] = {
 """The seeds that CI runs. The last has a secured cluster."""
 TRANSACTIONS_IN_CI = (2, 12, 19, 75)
 """The first has one node, and the last a secured cluster."""
+PROTOCOLS_IN_CI = (4, 6, 13, 16, 27, 75)
+"""Each protocol is in at least three of these seeds. The last has a secured cluster."""
 SHRINK_S = 30.0
 
 
@@ -195,11 +198,29 @@ def test_no_seed_breaks_a_promise_of_mqtt(seed: int) -> None:
 @pytest.mark.parametrize(
     "seed",
     [
+        pytest.param(
+            PROTOCOLS_FROM + n, marks=() if n in PROTOCOLS_IN_CI else pytest.mark.exhaustive
+        )
+        for n in range(100)
+    ],
+)
+def test_no_seed_breaks_a_promise_of_the_other_protocols(seed: int) -> None:
+    """See `jepsen_like.sim.protocols`."""
+    outcome = simulate(seed)
+    assert not outcome.violations, failure(outcome, SHRINK_S)
+    if seed - PROTOCOLS_FROM in PROTOCOLS_IN_CI:  # Faults leave a few others no time to work.
+        assert outcome.strikes["crossed protocols"]
+
+
+@pytest.mark.parametrize(
+    "seed",
+    [
         1,
         75,
         89,
         MESSAGING_FROM + 1,
         MQTT_FROM + 1,
+        PROTOCOLS_FROM + 16,
         pytest.param(SPARSE_FROM + 1, marks=pytest.mark.exhaustive),
         pytest.param(QUEUES_FROM + 1, marks=pytest.mark.exhaustive),
         pytest.param(COMPACTION_FROM + 2, marks=pytest.mark.exhaustive),

@@ -39,7 +39,7 @@ QUIET_S: Final = 1.0
 
 
 class ProtocolClients:
-    """This class runs three or all of the protocols. At least one of three can settle messages."""
+    """This class runs three of the protocols, or all six. Any three include one of SETTLING."""
 
     def __init__(self, cluster: SimCluster, workload: Workload, until: Until) -> None:
         self._scheduler, self._until = workload.scheduler, until
@@ -74,7 +74,7 @@ class ProtocolClients:
         """Create the queues and the stream, and then start the load."""
         stage = self.stage
         stage.trace.add("messenger", f"runs {', '.join(each.protocol for each in self._kinds)}")
-        self._wait("not started", lambda: ["a node"] * (len(stage.nodes()) < stage.options.nodes))
+        self._wait("not started", self._starting)
         if self._evidence.groups:
             self._complete("not declared", RedisClient, self._create_groups)
         self._complete("not declared", AmqpClient, self._declare)
@@ -113,8 +113,9 @@ class ProtocolClients:
         if evidence.groups:
             self._complete("not read", RedisClient, RedisClient.read_stream)
         known = -1
-        while known < (known := len(evidence.deliveries)):
+        while known < len(evidence.deliveries):
             self._wait("not delivered", lambda: chain(checks.missing(evidence), undrained(nodes())))
+            known = len(evidence.deliveries)
             self._scheduler.run(self._scheduler.now + QUIET_S)
         if evidence.groups:
             self._wait("not acknowledged", self._pending)
@@ -140,8 +141,12 @@ class ProtocolClients:
         task = self._play(kind, "operator", role)
         self._wait(failure, lambda: self._unfinished([task]))
 
-    def _wait(self, failure: str, obstacles: Callable[[], Iterator[str] | list[str]]) -> None:
-        self._until(failure, STEP_WITHIN_S, lambda: next(iter(obstacles()), None))
+    def _wait(self, failure: str, obstacles: Callable[[], Iterator[str]]) -> None:
+        self._until(failure, STEP_WITHIN_S, lambda: next(obstacles(), None))
+
+    def _starting(self) -> Iterator[str]:
+        if len(self.stage.nodes()) < self.stage.options.nodes:
+            yield "a node does not serve yet"
 
     def _unfinished(self, tasks: list[asyncio.Task[None]]) -> Iterator[str]:
         if not all(each.done() for each in tasks):
@@ -158,7 +163,7 @@ class ProtocolClients:
             await client.call("XGROUP", "CREATE", seen.STREAM, group, 0, "MKSTREAM")
 
     async def _declare(self, client: AmqpClient) -> None:
-        lock_ms = self._rng.choice([1_500, 4_000])
+        lock_ms = self._rng.choice([1_000, 3_000])
         for name in self._queues:
             arguments = {"x-lock-duration": lock_ms, "x-requires-session": name == seen.CARTS}
             await client.call("queue.declare", queue=name, durable=True, arguments=arguments)

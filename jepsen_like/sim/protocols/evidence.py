@@ -82,6 +82,8 @@ class Delivery:
     settled: float = inf
     committed: float = inf
     """When a node confirmed the outcome."""
+    needs_lock: bool = False
+    """Whether the outcome may be confirmed only while the client still has the message's lock."""
 
 
 @dataclass(slots=True)

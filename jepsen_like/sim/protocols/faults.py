@@ -27,7 +27,7 @@ class AimedFaults:
         """Draw how often each fault strikes."""
         if self._load.evidence.has_faults:
             self._load.stage.provoke_rate = self._rng.choice([0.0, 0.03, 0.1])
-            self._kill_rate = self._rng.choice([0.0, 0.02, 0.05])
+            self._kill_rate = self._rng.choice([0.0, 0.01, 0.03])
         self._drop_rate = self._rng.choice([0.0, 0.04, 0.1])
 
     def aim_at(self, client: Client[Any]) -> None:
@@ -40,8 +40,23 @@ class AimedFaults:
                 delay_s, self._rng.choice([client, self._rng.choice(self.clients)]).drop
             )
         if load.by_chance(self._kill_rate):
-            node = next(each for each in self._cluster.nodes.values() if each.host == client.host)
-            self._scheduler.call_later(delay_s, partial(self._kill, node))
+            self._scheduler.call_later(delay_s, partial(self._kill, self._node_of(client)))
+
+    def doubt(self, client: Client[Any]) -> None:
+        """Sometimes kill a node that has just answered a client, if it still has work under way.
+
+        An answer that came too early is exposed only by a failure in the next few milliseconds.
+        """
+        node = self._node_of(client)
+        if node.life and (parts := node.life.node.parts):
+            destinations = parts.messaging.core.destinations
+            links = destinations._links.values()  # noqa: SLF001  # Nothing public shows this work.
+            is_busy = destinations.unstored.used or any(each.has_unconfirmed for each in links)
+            if is_busy and self._load.by_chance(8 * self._kill_rate):
+                self._scheduler.call_later(0.0, partial(self._kill, node))
+
+    def _node_of(self, client: Client[Any]) -> SimNode:
+        return next(each for each in self._cluster.nodes.values() if each.host == client.host)
 
     def _kill(self, node: SimNode) -> None:
         load, lives = self._load, node.lives

@@ -63,6 +63,7 @@ class Roles:
             self._faults.aim_at(client)
             count = self._rng.randint(1, 3)
             await client.send([client.new_message(address, session) for _ in range(count)])
+            self._faults.doubt(client)
             await self._load.pause()
 
     async def consume(self, queue: str, client: QueueClient[Any]) -> None:
@@ -86,6 +87,8 @@ class Roles:
         got.settled = client.note(f"has {got.outcome} {got.message} from {got.source}")
         self._faults.aim_at(client)
         await client.settle(got)
+        if got.committed < inf:
+            self._faults.doubt(client)
 
     # Transactions.
 
@@ -113,6 +116,7 @@ class Roles:
         finally:
             self._load.counts[f"commit {transaction.answer or 'unanswered'}"] += 1
         self._load.counts[f"committed by {client.protocol}"] += 1
+        self._faults.doubt(client)
         client.committed(got)
         for each in transaction.results:
             client.confirmed(each)

@@ -78,3 +78,6 @@ def _repeated(evidence: Evidence, copies: list[Delivery]) -> Iterator[str]:
             yield f"doubled, or not marked as redelivered: {other} follows {one}"
         if one.outcome == "acknowledged" and one.committed < other.sent:
             yield f"delivered after its acknowledgement: {other} follows {one}"
+        is_confirmed = other.needs_lock and other.committed < inf
+        if is_confirmed and one.outcome == "acknowledged" and one.committed < other.settled:
+            yield f"settled without its lock: {other} follows {one}"

@@ -24,10 +24,12 @@ class NatsClient(LiveClient[Operation]):
 
     protocol, listener, service = "NATS", "nats", "Nats"
     addresses = (seen.NEWS,)
+    _is_open = False
 
     async def open(self) -> None:
         options = json.dumps({"verbose": False, "protocol": 1, "auth_token": self.load.secret})
         await self._flush(f"CONNECT {options}\r\n".encode())
+        self._is_open = True
 
     async def send(self, messages: Sequence[seen.Message]) -> None:
         start = f"PUB {seen.NEWS} {seen.BODY_BYTES}\r\n".encode()
@@ -60,8 +62,10 @@ class NatsClient(LiveClient[Operation]):
             self._heard(self.subscriptions[int(words[2])], payload)
         elif words[0] == b"PING":
             await self._write(b"PONG\r\n")
-        elif words[0] == b"-ERR":  # Clients give up after an error, so a temporary one is not sent.
-            self.refused(b" ".join(words).decode(), is_temporary=False)
+        elif words[0] == b"-ERR":
+            # Clients try another node after an error in their login, but give up after a later one.
+            is_temporary = not (self._is_open or b"Authorization" in words[1])
+            self.refused(b" ".join(words).decode(), is_temporary=is_temporary)
         return words[0]
 
     def _take(self, buffer: bytearray) -> Operation | None:

@@ -48,6 +48,7 @@ class ServiceBusClient(Amqp1Client):
             self.confirmed(each)
 
     async def settle(self, delivery: seen.Delivery) -> None:
+        delivery.needs_lock = True
         await self._settle_and_wait(delivery)
 
     async def accept(self, session: str | None, prefetch: int) -> str:

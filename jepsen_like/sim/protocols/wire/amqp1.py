@@ -44,7 +44,7 @@ class Amqp1Client(QueueClient[Composite]):
         seen.CARTS,
         seen.NEWS,
     )
-    outcomes = ("returned", "released")
+    outcomes: ClassVar[tuple[seen.Outcome, ...]] = ("returned", "released")
     keeps_after_rollback = False
     _mechanism = "PLAIN"
     _harmless: ClassVar[tuple[Condition, ...]] = ()

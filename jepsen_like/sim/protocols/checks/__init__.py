@@ -11,17 +11,14 @@ from collections.abc import Iterator
 from jepsen_like.sim.protocols.checks import deliveries, live, sessions, streams, transactions
 from jepsen_like.sim.protocols.evidence import Evidence
 
-ARE_TRANSACTIONS_ATOMIC = False
-
 
 def missing(evidence: Evidence) -> Iterator[str]:
     """Describe the messages that must still arrive."""
     yield from deliveries.missing(evidence)
-    if ARE_TRANSACTIONS_ATOMIC:
-        yield from transactions.missing(evidence)
+    yield from transactions.missing(evidence)
 
 
 def violations(evidence: Evidence) -> Iterator[str]:
     """Run the checks that need not wait for any message."""
-    for each in (deliveries, sessions, streams, live, *[transactions] * ARE_TRANSACTIONS_ATOMIC):
+    for each in (deliveries, sessions, streams, live, transactions):
         yield from each.violations(evidence)

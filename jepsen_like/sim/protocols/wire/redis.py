@@ -136,7 +136,8 @@ class RedisClient(LiveClient[Reply], Transacting):
 
     async def commit(self, transaction: seen.Transaction) -> None:
         await self._write(_command("EXEC"))
-        if not isinstance(replies := (await self._read()).value, list):
+        replies = (await self._read()).value
+        if not isinstance(replies, list) or all(isinstance(each, str) for each in replies):
             transaction.answer = "refused"
             raise GivenUp(replies)
         transaction.found_pending = [self._checked(each) for each in replies][-1] == 1

@@ -24,6 +24,7 @@ IN_CI = [
     ONE_OF_EACH["commit-without-epoch-check"],
     ONE_OF_EACH["compacted-topic-expires"],
     ONE_OF_EACH["hub-receipt-ignored"],
+    ONE_OF_EACH["jms-ack-follows-commit"],
     ONE_OF_EACH["journal-not-fsynced"],
     ONE_OF_EACH["kafka-retry-stored-twice"],
     ONE_OF_EACH["messaging-retry-stored-twice"],

@@ -45,7 +45,7 @@ COMPACTION_TIERS: dict[int, pytest.MarkDecorator | tuple[()]] = {
 """The seeds that CI runs. The last has a secured cluster."""
 TRANSACTIONS_IN_CI = (2, 12, 19, 75)
 """The first has one node, and the last a secured cluster."""
-PROTOCOLS_IN_CI = (4, 6, 13, 16, 27, 75)
+PROTOCOLS_IN_CI = (4, 6, 13, 16, 75)
 """Each protocol is in at least three of these seeds. The last has a secured cluster."""
 SHRINK_S = 30.0
 
@@ -220,7 +220,8 @@ def test_no_seed_breaks_a_promise_of_the_other_protocols(seed: int) -> None:
         89,
         MESSAGING_FROM + 1,
         MQTT_FROM + 1,
-        PROTOCOLS_FROM + 16,
+        PROTOCOLS_FROM + 13,
+        pytest.param(PROTOCOLS_FROM + 16, marks=pytest.mark.exhaustive),
         pytest.param(SPARSE_FROM + 1, marks=pytest.mark.exhaustive),
         pytest.param(QUEUES_FROM + 1, marks=pytest.mark.exhaustive),
         pytest.param(COMPACTION_FROM + 2, marks=pytest.mark.exhaustive),

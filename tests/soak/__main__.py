@@ -1,7 +1,7 @@
 """Runs all protocols at once on three real nodes, which are killed, frozen and restarted.
 
 It fails if a workload's promise is broken, a node exits or logs a traceback, or the memory, the open
-files or the disk of the last node keep growing. After the warm-up, that node is only frozen, because a
+files or the disk of the last node keep growing. After five minutes, that node is only frozen, because a
 restart would hide its leaks.
 """
 

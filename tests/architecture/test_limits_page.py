@@ -149,6 +149,7 @@ UNITS = {
     **dict.fromkeys(("", "bytes", "characters"), 1),
     "KiB": 1 << 10,
     "MiB": 1 << 20,
+    "GiB": 1 << 30,
     "s": SECOND,
     "min": 60 * SECOND,
     "h": 3_600 * SECOND,

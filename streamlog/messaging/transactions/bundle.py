@@ -186,19 +186,19 @@ class Bundle:
 
 
 async def _store_all(parts: Sequence[Part], writer: Writer) -> bool:
-    """Add parts to a transaction, and return whether any has joined it. A failure stops them all."""
-    remaining, joined = iter(parts), list[bool]()
+    """Add parts to a transaction, and return whether any has joined it. None begins after a failure."""
+    remaining, joined, failures = iter(parts), list[bool](), list[StreamlogError]()
 
     async def work() -> None:
-        for each in remaining:
-            joined.append(await each.store_in(writer))
+        try:
+            while not failures and (part := next(remaining, None)):
+                joined.append(await part.store_in(writer))
+        except StreamlogError as error:
+            failures.append(error)
 
-    try:
-        async with asyncio.TaskGroup() as tasks:
-            for _ in parts[:WIDTH_MAX]:
-                tasks.create_task(work())
-    except ExceptionGroup as failures:
-        raise failures.exceptions[0] from None
+    await asyncio.gather(*[work() for _ in parts[:WIDTH_MAX]])
+    if failures:
+        raise failures[0]
     return any(joined)
 
 

@@ -3,7 +3,7 @@
 import pytest
 
 from streamlog.coordinators.internal_topic import partition_of
-from streamlog.model.cluster_version import QUEUE_RECIPIENTS
+from streamlog.model.cluster_version import NEWEST
 from streamlog.model.internal_topics import QUEUES
 from streamlog.model.messaging.names import stored_name
 from tests.support.simulated.messaging_world import bodies, numbered
@@ -101,7 +101,7 @@ def test_a_native_worker_keeps_a_lease_as_long_as_the_grace(three):
 
 
 def test_an_older_cluster_lists_no_recipients_and_keeps_the_order(three, monkeypatch):
-    monkeypatch.setattr("streamlog.queues.intake.QUEUE_RECIPIENTS", QUEUE_RECIPIENTS + 1)
+    monkeypatch.setattr("streamlog.queues.intake.QUEUE_RECIPIENTS", NEWEST + 1)
     (client,) = consumers(three, nodes=[1])
     client.publish(*numbered(0, 4))
     held = client.take()

@@ -93,6 +93,8 @@ def test_the_live_settings_are_these() -> None:
         "groups.survey.ms",
         "leader.return.ms",
         "move.bytes.per.second",
+        "mqtt.backlog.max.bytes",
+        "mqtt.backlog.overflow",
         "node.inflight.bytes",
         "request.timeout.ms",
         "retention.check.ms",

@@ -13,6 +13,7 @@ from streamlog.cli.backup.session import Location, Number, repository_at, shown
 from streamlog.cli.command import Command, Group
 from streamlog.cli.output import Output, OutputOption, counted, say, show, size_text
 from streamlog.model.command_failure import CommandFailed
+from streamlog.model.internal_topics import is_internal
 from streamlog.tools.backup.tally import Tally
 
 if TYPE_CHECKING:
@@ -41,7 +42,7 @@ def describe(
     with repository_at(location) as repository:
         manifest = asyncio.run(repository.choose(number))
     rows = []
-    for saved in manifest.topics:
+    for saved in [each for each in manifest.topics if not is_internal(each.topic.name)]:
         chunks = [chunk for each in saved.partitions for chunk in each.chunks]
         rows.append(
             {

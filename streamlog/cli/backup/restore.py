@@ -217,6 +217,8 @@ def _report(plan: Plan, erased: int, output: Output, *, dry_run: bool) -> None:
     listed = ", ".join(
         counted(count, noun, grouped=True) for noun, count in counts.items() if count
     )
+    if not listed and any(each.copies for each in state.hub):
+        listed = "any waiting MQTT messages that an interrupted restore had left out"
     text = (
         f"{'would restore' if dry_run else 'restored'} backup {manifest.number} of"
         f" {time_text(manifest.taken_at_ms)}: {listed or 'nothing that the cluster lacks'}"

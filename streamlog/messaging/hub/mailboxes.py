@@ -67,10 +67,10 @@ class Mailboxes:
         """Return whether a mailbox has reached four fifths of its limit."""
         return 5 * mailbox.size_bytes >= 4 * self.limit_bytes
 
-    def check_room(self, copies: Iterable[Copy]) -> None:
+    def check_room(self, copies: Iterable[Copy], *, may_drop: bool = True) -> None:
         """Raise HUB_FULL if a full mailbox would have to refuse one of a message's new copies."""
         needed = 0
-        for copy in copies if self.refuses else ():
+        for copy in copies if self.refuses or not may_drop else ():
             if copy.qos:
                 needed += copy.size_bytes + (0 if needed else copy.message.size_bytes)
                 if why := self._why_full(copy.mailbox, needed):
@@ -92,11 +92,15 @@ class Mailboxes:
         elif (is_checked and self.refuses) or not self._why_full(
             mailbox, copy.size_bytes + (0 if message.copies else message.size_bytes)
         ):
-            self._keep(copy)
-            yield from self.serve(mailbox)
+            yield from self.keep(copy)
         else:
             self.note_dropped(mailbox, 1)
         yield
+
+    def keep(self, copy: Copy) -> Work[None]:
+        """Send or keep a new copy with QoS 1 or 2, whatever the limits are."""
+        self._keep(copy)
+        yield from self.serve(copy.mailbox)
 
     def note_dropped(self, mailbox: Mailbox, count: int) -> None:
         """Count messages that a subscriber will never get."""
@@ -109,8 +113,8 @@ class Mailboxes:
         memory = self.memory
         if mailbox.size_bytes >= self.limit_bytes:
             return (
-                f"a subscriber has {self.limit_bytes:,} bytes of waiting messages, which is its limit;"
-                " `streamlog mqtt session list --full` names it"
+                f"a subscriber's backlog has reached its limit of {self.limit_bytes:,} bytes"
+                " (mqtt.backlog.max.bytes); `streamlog mqtt session list --full` names it"
             )
         if needed_bytes <= room(memory.limit, memory.used, memory.held(mailbox.user)):
             return ""
@@ -199,8 +203,7 @@ class Mailboxes:
         for row in list(mailbox.waiting.values()):
             group = self._rows.all.get(row.origin) if isinstance(row, Copy) else None
             if isinstance(row, Copy) and row.qos == 1 and isinstance(group, Group):
-                self._keep(Copy(group, row.message, row.qos, row.retain))
-                yield from self.serve(group)
+                yield from self.keep(Copy(group, row.message, row.qos, row.retain))
                 self.delete(row)
             else:
                 self.expire(row)

@@ -179,11 +179,12 @@ def _add_message(state: Sessions, piece: SavedPiece) -> Work[None]:
                 for e in piece.backlog
             ]
             copies = copies if piece.HasField("chunk") else [_copy(to, message, each)]
-            state.mailboxes.check_room(copies[:1])
+            state.mailboxes.check_room(copies[:1], may_drop=False)
             to.restored_to = piece.number + 1
             state.rows.save(to)
             for copy in copies:
-                yield from state.mailboxes.put(copy, is_checked=True)
+                yield from state.mailboxes.keep(copy)
+                yield
         yield
 
 

@@ -166,7 +166,7 @@ class Sessions:
                 yield from self.forwards.accept(session, told.accept)
             case "release" if receipt := session.receipts.get(told.release):
                 self.forwards.release(receipt)
-                return True
+                return not receipt.refused  # Some clients release a refused message, too.
             case "subscribe":
                 given = told.subscribe.subscription
                 options = given.qos, given.no_local, given.retain_as_published, given.identifier

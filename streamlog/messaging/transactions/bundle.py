@@ -56,7 +56,7 @@ class Bundle:
         self._parts: dict[tuple[object, ...], Part] = {}
         self._others: dict[Binding, list[bytes]] = {}
         """The messages for the destinations that are no parts by themselves."""
-        self._size_bytes = PART_BYTES
+        self._size_bytes, self._count = PART_BYTES, 0
 
     def part(self, create: Callable[[], PartT], *key: object) -> PartT:
         """Return the part with this key, which is created on first use."""
@@ -79,6 +79,7 @@ class Bundle:
     def charge(self, size_bytes: int, copies: int = 1) -> None:
         """Count a message against the user's quota and the node's memory."""
         self._session.guard.charge(Usage.PRODUCE, size_bytes)
+        self._count += 1
         self._size_bytes += size_bytes + copies * MESSAGE_OVERHEAD_BYTES
 
     def add(self, publisher: Publisher, envelope: Envelope, body: bytes) -> bool:
@@ -131,6 +132,7 @@ class Bundle:
                     failures.append(refusal if self._is_one_batch() else PartlyStored(refusal))
             except StreamlogError as error:
                 failures.append(error)
+                destinations.refused(Binding(self._session.vhost, "", "", ""), self._count, error)
             destinations.unstored.give(self._user, self._size_bytes)
             destinations.changes.notify_soon()
 

@@ -206,8 +206,8 @@ class TopicConfig:
     purpose: str = setting(
         ChoiceSetting(GENERAL, (GENERAL, QUEUE, STREAM)),
         "What the topic was created for. The cluster sets it to queue for the topic of a stored"
-        " queue, and to stream for one that a Redis client has created. Redis's DEL deletes only"
-        " the topics of streams.",
+        " queue, and to stream for one that a Redis client has created. If you set it to stream"
+        " yourself, Redis's DEL can delete the topic.",
     )
 
     def __post_init__(self) -> None:

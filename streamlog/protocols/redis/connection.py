@@ -213,10 +213,10 @@ class RedisConnection(Connection[RedisError]):
         self._output.pull(self._pull)
 
     async def _commit(self, bundle: Bundle, step: list[Queued]) -> None:
-        """Run commands as one transaction. As in Redis, one that is invalid does not stop the others."""
+        """Run commands as one transaction. As in Redis, a malformed one does not stop the others."""
         await self._send_owed()
         await self.session.flow.until_may_publish()
-        self.bundle, failure = bundle, None
+        self.bundle = bundle
         replies: list[Reply | Later] = []
         for name, arguments in step:
             replies.append(
@@ -224,8 +224,11 @@ class RedisConnection(Connection[RedisError]):
             )
             await self._take_turns()
         self.bundle = None
+        errors = (each for each in replies if isinstance(each, RedisError))
+        failure = next((each for each in errors if each.code is not Reason.INVALID_REQUEST), None)
         try:
-            await bundle.store()
+            if failure is None:
+                await bundle.store()
         except StreamlogError as error:
             failure = RedisError.of(error)
         for (name, arguments), reply in zip(step, replies, strict=True):

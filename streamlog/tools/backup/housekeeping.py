@@ -17,6 +17,7 @@ from typing import Final
 
 from streamlog.backup.v1.manifest_pb2 import Manifest
 from streamlog.model.command_failure import CommandFailed
+from streamlog.model.internal_topics import is_internal
 from streamlog.model.object_store import ObjectMissing, ObjectStore, StoreFailed
 from streamlog.model.settings.topic import DAY_MS
 from streamlog.tools.backup.repository import (
@@ -137,12 +138,13 @@ class Summary:
     @classmethod
     def of(cls, manifest: Manifest) -> Summary:
         """Describe an intact backup."""
-        partitions = (each for topic in manifest.topics for each in topic.partitions)
+        topics = [each for each in manifest.topics if not is_internal(each.topic.name)]
+        partitions = (each for topic in topics for each in topic.partitions)
         return cls(
             manifest.number,
             "interim" if manifest.is_interim else "regular",
             manifest.taken_at_ms,
-            len(manifest.topics),
+            len(topics),
             sum(chunk.records for each in partitions for chunk in each.chunks),
             sum(part.length for part, _ in parts_of(manifest)),
             manifest.cluster_id,

@@ -20,8 +20,9 @@ def mqtt_sessions_full(facts: Facts) -> Iterator[Symptom]:
         yield Symptom(
             f"there is little or no room in {counted(len(sessions), 'MQTT session')} ({names}), with"
             f" {dropped} dropped so far",
-            "Connect these clients, and check that they keep up. If one is gone for good, run"
-            " streamlog mqtt session delete CLIENT_ID.",
+            "Unless mqtt.backlog.overflow is drop, the publishers of a full session are refused."
+            " Connect these clients and check that they keep up, or raise mqtt.backlog.max.bytes."
+            " If one is gone for good, run streamlog mqtt session delete CLIENT_ID.",
             command("mqtt session list --full"),
         )
 

@@ -111,3 +111,15 @@ def test_backlogs_on_disk_are_saved_while_their_subscribers_take_them(
     assert rows_of(target, Chunk)
     for name in ("one", "two", "worker"):
         assert Device(target, name).drain() == [*sent, b"in memory"]
+
+
+def test_a_restore_stops_at_a_full_backlog_although_the_cluster_may_drop(world, make_world):
+    offline(world)
+    Device(world).publish(*(sent := incompressible(9)))
+    world.save()
+    target = make_world(source=world, mqtt_backlog_max_bytes=5_000, mqtt_backlog_overflow="drop")
+    with pytest.raises(ClientError, match=r"mqtt\.backlog\.max\.bytes"):
+        target.restore()
+    first = (away := Device(target, "away")).drain()
+    target.restore()
+    assert first + away.drain() == sent

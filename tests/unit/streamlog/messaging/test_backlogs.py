@@ -139,7 +139,7 @@ def test_a_full_subscriber_makes_its_publishers_wait_and_misses_nothing(make):
     (present := Device(world)).subscribe()
     outcomes = [present.publish(each, retain=1)[0] for each in incompressible(12)]
     assert outcomes == ["OK"] * 10 + ["HUB_FULL"] * 2
-    assert present.publish(b"2", qos=2) == ["HUB_FULL"]
+    assert (present.publish(b"2", qos=2), present.step("release", 1)) == (["HUB_FULL"], False)
     assert reason_of(world.on, 1, commit, world.connect(), "a") == "HUB_FULL"
     assert present.publish(b"0", qos=0) == present.publish(b"b", key="b") == ["OK"]
     assert present.drain() == [*incompressible(10), b"0"]

@@ -95,6 +95,7 @@ def test_a_refusal_leaves_nothing_behind(world, client):
     assert reason_of(client.do, commit, client, *keys, acknowledged=taken) == "QUEUE_FULL"
     assert (client.drain("r"), client.drain("full"), device.drain()) == ([], [], [])
     assert client.drain() == []
+    assert world.parts(1).messaging.core.destinations.counters["refused"] == len(keys)
     client.do(commit, client, *keys[:3], acknowledged=taken)
     assert (client.drain("r"), client.drain("full"), device.drain()) == ([b"r"], [b"full"], [b"a"])
 

@@ -56,6 +56,13 @@ def test_a_refusal_undoes_the_other_writes(world):
     assert (client.ask("XLEN out"), client.ask("XPENDING in g")[0]) == (0, 1)
 
 
+def test_a_result_that_is_too_large_keeps_its_job_pending(world):
+    entry = pending_entry(client := world.redis())
+    replies = execute(client, f"XADD out * a {'x' * 1_200_000}", f"XACK in g {entry}")
+    assert all("max.batch.bytes" in each for each in replies)
+    assert client.ask("XPENDING in g")[0] == 1
+
+
 @pytest.mark.long
 @pytest.mark.parametrize("world", [3], indirect=True)
 def test_a_node_that_dies_during_exec_leaves_all_of_it_or_nothing(world):

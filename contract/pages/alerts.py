@@ -473,7 +473,7 @@ _WARNINGS: Final = (
         0,
         "MQTT sessions in {job} have dropped QoS 1 or 2 messages for lack of room.",
         "The log event `subscriber_messages_dropped` names them.",
-        "operators/mqtt#sessions",
+        "operators/mqtt#backlogs",
     ),
     Alert(
         "MqttSessionsNearlyFull",
@@ -481,7 +481,7 @@ _WARNINGS: Final = (
         5,
         "MQTT sessions in {job} are nearly full.",
         "`streamlog mqtt session list --full` names them. Connect their clients, or delete them.",
-        "operators/mqtt#sessions",
+        "operators/mqtt#backlogs",
     ),
     Alert(
         "MqttNearLimit",

@@ -34,6 +34,8 @@ OPENING_MAX: Final = 8
 """
 _BAD_CERTIFICATE: Final = ("certificate_verify_failed", "verification", "not in peer certificate")
 """The phrases by which gRPC reports a bad certificate, since it has no status code for that."""
+_NO_TLS: Final = "WRONG_VERSION_NUMBER"
+"""The error of a port without TLS, whose text also mentions the verification of certificates."""
 
 _LOG = logging.getLogger(__name__)
 Value = TypeVar("Value")
@@ -120,7 +122,7 @@ class Endpoints:
                 _remember(self._speaks_tls, address, tls)
                 return answer
         for said in (each.message.removeprefix(f"{address}: ") for each in failures):
-            if any(words in said.lower() for words in _BAD_CERTIFICATE):
+            if _NO_TLS not in said and any(words in said.lower() for words in _BAD_CERTIFICATE):
                 reason = (
                     "its certificate is not valid for that host, or not from a CA in tls.ca.file"
                 )

@@ -493,6 +493,20 @@ async def test_a_node_that_is_down_is_not_tried_in_clear_text(
     assert with_tls == [True]
 
 
+async def test_a_starting_node_without_tls_is_not_blamed_for_its_certificate(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def starting(*arguments: Any) -> bytes:
+        if arguments[-1] is None:
+            raise CallFailed(StatusCode.UNAVAILABLE, "Socket closed")
+        return await ask(*arguments)
+
+    one, two = [await world.node(n, certs_dir="") for n in (1, 2)]
+    monkeypatch.setattr("streamlog.adapters.peers.endpoints.ask", starting)
+    with pytest.raises(CallFailed, match="Socket closed"):
+        await one.call(two)
+
+
 @pytest.mark.parametrize("mode", ["off", "required"])
 async def test_unary_calls_share_one_connection(world: World, mode: str) -> None:
     """A refusal arrives whole, and does not cost a connection either."""

@@ -124,6 +124,8 @@ def one_node(tmp_path_factory):
 def test_a_followed_topic_of_a_kafka_producer_is_restored_for_a_kafka_consumer(one_node, tmp_path):
     cluster, shell, _ = one_node
     settings, folder = {"bootstrap.servers": cluster.kafka_bootstrap}, str(tmp_path)
+    for left_by_a_failed_attempt in ("events", "copy"):
+        shell.run("topic", "delete", left_by_a_failed_attempt, "--yes")
     shell.create("events", "-p", "1")
     with shell.start(
         "backup", "create", folder, "--follow", "--interval", "1s", "-o", "json"

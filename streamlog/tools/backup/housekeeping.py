@@ -46,13 +46,14 @@ async def locked(
     store: ObjectStore, token: str, holder: str, note: Callable[[str], None]
 ) -> AsyncIterator[None]:
     """Be the only writer during the block. `token` is random, and `holder` describes this process."""
-    name, content = f"{LOCKS}/{token}", holder.encode()
+    name, content, writing = f"{LOCKS}/{token}", holder.encode(), asyncio.Lock()
 
     async def renew() -> None:
         while True:
             await asyncio.sleep(RENEW_S)
             with suppress(StoreFailed):
-                await store.put(name, content)
+                async with writing:
+                    await store.put(name, content)
 
     # The lock is written like a manifest, so that a store refuses that before anything is copied.
     if not await create_object(store, name, content):
@@ -65,7 +66,12 @@ async def locked(
         await _outlast_other_locks(store, name, note)
         yield
     finally:
-        renewing.cancel()
+        try:  # A cancelled renewal could reach the store after the deletion, and restore the lock.
+            with suppress(TimeoutError):
+                async with asyncio.timeout(RENEW_S):
+                    await writing.acquire()
+        finally:
+            renewing.cancel()
         await asyncio.wait([renewing])
         with suppress(StoreFailed):
             await store.delete(name)

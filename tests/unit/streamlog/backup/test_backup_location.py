@@ -105,6 +105,24 @@ def test_a_second_writer_is_refused_while_the_first_one_lives(world):
     assert world.store.content == {}
 
 
+def test_a_renewal_that_is_under_way_does_not_bring_a_released_lock_back(world, monkeypatch):
+    put = world.store.put
+
+    async def slowly(*arguments):
+        await asyncio.sleep(1)
+        await put(*arguments)
+
+    async def write():
+        async with locked(world.store, "a", "process", world.notes.append):
+            # Like a thread or a server, it goes on after a cancellation.
+            monkeypatch.setattr(world.store, "put", lambda *each: asyncio.shield(slowly(*each)))
+            await asyncio.sleep(10.5)
+
+    world.complete(write())
+    world.run(2)
+    assert world.store.content == {}
+
+
 def test_a_backup_that_is_repeated_at_once_waits_out_the_lock_of_the_killed_one(world):
     async def write():
         async with locked(world.store, "second", "process", world.notes.append):

@@ -90,7 +90,8 @@ def test_streamlog_loses_nothing_with_a_node(broker, devices, role, version):
         stop.set()
         wait_until(lambda: all(len(each.codes) == each.sent for each in sensors))
 
-        assert not any(code.is_failure for each in sensors for code in each.codes)
+        failures = {(e.qos, code.value) for e in sensors for code in e.codes if code.is_failure}
+        assert failures <= {(2, 0x92)}  # It answers a PUBREL whose first PUBCOMP was lost.
         assert watcher.text(1) == "gone"
         assert watcher.subscribe("lamp").text(1) == "on"
         assert [each.endings.empty() for each in readers] == [node != victim for node in NODES]

@@ -30,7 +30,7 @@ class PartlyStored(StreamlogError):
 
 
 class Part(ABC):
-    """What a commit does at one destination."""
+    """A part is the share of a commit that concerns one destination."""
 
     may_refuse = False
     """Whether refusals are to be expected. Such parts come first, so that the others leave no trace."""

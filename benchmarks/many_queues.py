@@ -27,7 +27,8 @@ SAMPLE: Final = 100
 """The number of queues that must receive a message after a node was killed."""
 
 
-async def _measure(cluster: LocalCluster, name: str, step: Awaitable[object]) -> None:
+async def measure(cluster: LocalCluster, name: str, step: Awaitable[object]) -> None:
+    """Run a step, and print its duration and what the nodes have used."""
     before, began = {pid: cpu_seconds([pid]) for pid in cluster.pids()}, time.monotonic()
     await step
     cpu_s = max(cpu_seconds([pid]) - before.get(pid, 0) for pid in cluster.pids())
@@ -40,7 +41,7 @@ async def _steps(cluster: LocalCluster, admin: Admin, producer: Producer, count:
     sample = names[:: max(1, count // SAMPLE)]
 
     async def each(name: str, call: Callable[[str], Awaitable[None]], among: list[str]) -> None:
-        await _measure(cluster, f"{name} {len(among):,}", for_each(among, call, CALLS_AT_ONCE))
+        await measure(cluster, f"{name} {len(among):,}", for_each(among, call, CALLS_AT_ONCE))
 
     async def create(name: str) -> None:
         await admin.create_topic(name, partitions=1, replication_factor=3)
@@ -58,14 +59,14 @@ async def _steps(cluster: LocalCluster, admin: Admin, producer: Producer, count:
     await each("create the first", create, names[: count // 2])
     await each("create another", create, names[count // 2 :])
     await each("publish to", publish, names)
-    await _measure(cluster, "list the queues", admin.list_queues())
-    await _measure(cluster, "settle", asyncio.sleep(IDLE_S))
-    await _measure(cluster, "stay idle", asyncio.sleep(IDLE_S))
+    await measure(cluster, "list the queues", admin.list_queues())
+    await measure(cluster, "settle", asyncio.sleep(IDLE_S))
+    await measure(cluster, "stay idle", asyncio.sleep(IDLE_S))
     cluster.kill(1)
     await each("kill a node, publish to", publish, sample)
-    await _measure(cluster, "settle", asyncio.sleep(IDLE_S))
-    await _measure(cluster, "restart the node", cluster.restart(1))
-    await _measure(cluster, "settle", asyncio.sleep(IDLE_S))
+    await measure(cluster, "settle", asyncio.sleep(IDLE_S))
+    await measure(cluster, "restart the node", cluster.restart(1))
+    await measure(cluster, "settle", asyncio.sleep(IDLE_S))
     await each("delete", delete, sample)
 
 

@@ -16,7 +16,7 @@ from typing import Final, Protocol
 
 from jepsen_like.sim.checks.invariants import Invariants, WatchedProcess
 from jepsen_like.sim.checks.state_machines import Applied
-from jepsen_like.sim.options import SimOptions
+from jepsen_like.sim.options import LATE_TOPICS, SimOptions
 from jepsen_like.sim.ports.clock import SimClock
 from jepsen_like.sim.ports.disk import UNLIMITED_BYTES, DiskFaults, SimDisk
 from jepsen_like.sim.ports.fabric import Fabric
@@ -453,6 +453,8 @@ def node_config(options: SimOptions, number: int) -> NodeConfig:
         groups_partitions=options.group_partitions,
         remote_storage_location="sim://store" if options.tiered else "",
     )
+    if options.seed % 100 in LATE_TOPICS:
+        config = replace(config, messaging_prepared_queues=0)
     if options.sparse:
         config = replace(config, heartbeat_mesh_nodes=1)
     if options.compaction or options.transactions:

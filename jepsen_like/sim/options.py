@@ -85,6 +85,9 @@ TIERED_COUNTED: Final = (
 MESSAGING_FROM: Final = 5_000_000
 """The first of the seeds that run exchanges and their queues, and little other load."""
 
+LATE_TOPICS: Final = range(60, 100)
+"""The last two digits of the seeds in which a stored queue gets its topic with its first message."""
+
 MESSAGING_COUNTED: Final = (
     "redelivered",
     "message got",

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
+from streamlog.model.messaging.names import STORED_PREFIX
 from streamlog.model.text import nearest
 
 if TYPE_CHECKING:
@@ -42,7 +43,10 @@ async def queues_of(target: Target) -> list[str]:
 def hint(kind: str, name: str, known: Sequence[str]) -> str:
     """Return advice for an unknown name: similar names if there are any, or else a command."""
     if near := nearest(name, known):
-        return f"did you mean {' or '.join(map(repr, near))}?"
+        guess = f"did you mean {' or '.join(map(repr, near))}?"
+        if name.startswith(STORED_PREFIX):
+            return f"it may be created only with its queue's first message; otherwise, {guess}"
+        return guess
     none = {"topic": NO_TOPICS, "group": NO_GROUPS, "queue": NO_QUEUES}
     if known or kind not in none:
         return f"'streamlog {kind} list' shows the existing ones"

@@ -95,7 +95,7 @@ class Core:
         HubParticipant(self.seat, calls, own)
         forwarder = Forwarder(cluster.view, mirror, self.destinations, clock)
         fences = Fences(mirror, cluster.view, random)
-        self.hosts: Hosts = Hosts(mirror, storage, forwarder, clock, fences)
+        self.hosts: Hosts = Hosts(settings, mirror, storage, forwarder, clock, fences)
         queues.service.check_unowned = self.hosts.check_unowned
         self.cluster, self.topic_access = cluster, queues.topic_access
         self.stream_writers = Writers(cluster, queues.topic_access, clock, tasks)

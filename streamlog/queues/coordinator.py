@@ -85,13 +85,18 @@ class Leading:
         self.running: dict[int, Queue] = {}
         self.failures: dict[int, str] = {}
         """The last error of each queue that is waiting to restart."""
-        self._is_on_duty = False
+        self._is_on_duty, self.is_current = False, True
+        self.began_s = asyncio.get_running_loop().time()
+        self.on_end: dict[Callable[[], None], None] = {}
+        """Each is called when the term ends, after which `is_current` is False."""
 
     def duties(self) -> Sequence[Coroutine[Any, Any, None]]:
         return [self._follow_topics()]
 
     def end(self, reason: Exception) -> None:
-        self._is_on_duty = False
+        self._is_on_duty = self.is_current = False
+        while self.on_end:
+            self.on_end.popitem()[0]()
 
     def start(self, name: str) -> bool:
         """Start a task for a stored queue. Return False if it has one, or cannot have one now."""

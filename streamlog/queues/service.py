@@ -141,7 +141,8 @@ class QueueService(Forwarding[QueueCoordinator]):
         """
         request: Any = parse(_METHODS[name].request, data)
         check_queue_name(queue := request.queue)
-        if name in ("AlterQueue", "DeleteQueue", "SeekQueue"):
+        is_new = name == "CreateQueue" and not self._view.topic(queue)
+        if is_new or name in ("AlterQueue", "DeleteQueue", "SeekQueue"):
             self.check_unowned(queue)
         to = await self._partition_of(queue)
         if name == "SeekQueue":

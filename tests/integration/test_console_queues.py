@@ -25,6 +25,7 @@ def bootstrap(tmp_path_factory):
         with pytest.MonkeyPatch.context() as patch:
             patch.setenv("STREAMLOG_GROUPS_ALARM_NO_PROGRESS_MS", "2000")
             patch.setenv("STREAMLOG_GROUPS_SURVEY_MS", "500")
+            patch.setenv("STREAMLOG_MESSAGING_PREPARED_QUEUES", "0")
             asyncio.run(cluster.start())
         yield cluster.bootstrap
     finally:
@@ -161,3 +162,10 @@ def test_an_sqs_dead_letter_queue_is_shown_as_it_is_and_is_not_redriven(visitor,
     refused = visitor.submit(f"/queue?queue={source}", action="redrive", count="3")
     assert (refused.status_code, "processed twice" in refused.text) == (400, True)
     assert admin.describe_queue(source).totals.redriven == 0
+
+
+def test_a_queue_without_a_topic_has_no_links_to_it(visitor, client, name):
+    client.admin().declare_messaging_queue(name)
+    page = visitor.read("/messaging/queue", vhost="/", queue=name)
+    assert "created with the first message" in page
+    assert "Peek at messages" not in page

@@ -170,7 +170,7 @@ def test_no_seed_breaks_a_promise_of_tiered_storage(seed: int) -> None:
 @pytest.mark.parametrize(
     "seed",
     [
-        pytest.param(MESSAGING_FROM + n, marks=() if n < 7 else pytest.mark.exhaustive)
+        pytest.param(MESSAGING_FROM + n, marks=() if n % 60 < 4 else pytest.mark.exhaustive)
         for n in range(100)
     ],
 )

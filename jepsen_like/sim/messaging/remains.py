@@ -8,6 +8,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
 from streamlog.messaging.catalog.topology import Topology
+from streamlog.messaging.hosts.empty_store import EmptyStore
 from streamlog.messaging.hosts.host import Host
 from streamlog.messaging.hosts.log_store import LogStore
 from streamlog.model.errors import StreamlogError
@@ -28,7 +29,9 @@ def remains(nodes: Sequence[NodeParts]) -> Iterator[str]:
     queues = topology.queues.values()
     topics = [each.name for each in cores[0].view.topics() if each.name.startswith(STORED_PREFIX)]
     coordinators = [c for each in nodes for c in each.queues.coordinators.coordinators() if c.leads]
-    stored = [each for each in queues if not each.node]
+    hosts = [host for each in cores for host in each.hosts.running.values()]
+    unused = [h.queue for h in hosts if h.backlog and isinstance(h.backlog.store, EmptyStore)]
+    stored = [each for each in queues if not each.node and each not in unused]
     for what, found, owners in (
         ("hosts", [name for each in cores for name in each.hosts.running], queues),
         ("native queues", [name for each in coordinators for name in each.state], stored),
@@ -36,7 +39,7 @@ def remains(nodes: Sequence[NodeParts]) -> Iterator[str]:
     ):
         if sorted(found) != (expected := sorted(each.stored_name for each in owners)):
             yield f"the {what} are {sorted(found)}, and should be {expected}"
-    for host in [host for each in cores for host in each.hosts.running.values()]:
+    for host in hosts:
         yield from _at_host(host, nodes)
 
 

@@ -27,9 +27,11 @@ def undrained(nodes: Sequence[NodeParts]) -> Iterator[str]:
     hosts = {host.queue.name: host for each in cores for host in each.hosts.running.values()}
     for _, name in cores[0].mirror.topology.queues:
         backlog = hosts[name].backlog if name in hosts else None
-        if backlog is None or not isinstance(store := backlog.store, LogStore) or store.withholds:
+        if backlog is None or (store := backlog.store).withholds or store.is_outdated:
             yield f"the queue {name} is not running"
-        elif left := store.ready + store._worker._queue.open.counts[LEASED]:
+        elif isinstance(store, LogStore) and (
+            left := store.ready + store._worker._queue.open.counts[LEASED]
+        ):
             yield f"the queue {name} still has {left} messages"
 
 

@@ -190,18 +190,22 @@ def _kinds(
 
 
 def _report(plan: Plan, erased: int, output: Output, *, dry_run: bool) -> None:
+    from streamlog.messaging.catalog.state import decode_entry
     from streamlog.messaging.v1.catalog_pb2 import Entry
+    from streamlog.model.messaging.entries import Queue
 
     manifest, state = plan.manifest, plan.state
     entries = [Entry.FromString(each).WhichOneof("kind") for each in state.messaging]
     # Users know the queue that feeds an exchange from a topic as a binding.
-    sources = sum(bool(Entry.FromString(each).queue.source_topic) for each in state.messaging)
+    stored = [each for each in map(decode_entry, state.messaging) if isinstance(each, Queue)]
+    sources = sum(bool(each.source_topic) for each in stored)
+    queues = {each.head.name for each in state.queues} | {each.stored_name for each in stored}
     partitions = (each for topic in plan.topics for each in topic.saved.partitions)
     counts = {
         "topic": len(plan.topics),
         "record": sum(chunk.records for each in partitions for chunk in each.chunks) - erased,
         "consumer group": len({each.name for each in state.groups}),
-        "queue": max(0, len(state.queues) - sources),
+        "queue": len(queues) - sources,
         "virtual host": entries.count("vhost"),
         "exchange": entries.count("exchange"),
         "binding": entries.count("binding") + sources,

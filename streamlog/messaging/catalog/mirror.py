@@ -43,6 +43,8 @@ class Mirror:
         self.watchers: list[Callable[[Entry | None, Entry | None], None]] = []
         """Each is called with the old and the new form of every entry that has changed."""
         self._now_s, self._lease_end_s = asyncio.get_running_loop().time, -inf
+        self.current_since_s = inf
+        """The event loop's time at which the node last got a lease after being without one."""
 
     @property
     def is_current(self) -> bool:
@@ -104,6 +106,8 @@ class Mirror:
                 await self._replace(pb.Change.FromString(news.snapshot))
             for change in news.changes:
                 self._apply(change)
+            if not self.is_current:
+                self.current_since_s = self._now_s()
             self._lease_end_s = asked_s + LEASE_S
             self.changes.notify()
 

@@ -9,5 +9,5 @@ the node that declared it.
 - `lifetime` decides when an unused queue ends, and `fences` keeps a failover from making that unsafe.
 - `backlog` applies a queue's limits, expiry and dead-lettering to either kind of store.
 - `verdicts` answers the settlements of locked messages.
-- `store` is the interface of `log_store` and `memory_store`.
+- `store` is the interface of `log_store`, `memory_store` and `empty_store`.
 """

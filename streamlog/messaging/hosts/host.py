@@ -20,6 +20,7 @@ from streamlog.messaging.catalog.leader import log_failure
 from streamlog.messaging.forwarding import Forwarder
 from streamlog.messaging.hosts.backlog import RETURN, Backlog, Settlement
 from streamlog.messaging.hosts.consumers import Attachment, Consumers, deal, hand_over
+from streamlog.messaging.hosts.empty_store import EmptyStore
 from streamlog.messaging.hosts.fences import Fences
 from streamlog.messaging.hosts.groups import Groups
 from streamlog.messaging.hosts.lifetime import Lifetime
@@ -50,7 +51,9 @@ class Surroundings(Protocol):
     fences: Fences
     forwarder: Forwarder
 
-    async def open_store(self, queue: Queue, wake: Callable[[], None]) -> Store: ...
+    async def open_store(
+        self, queue: Queue, wake: Callable[[], None], *, is_first: bool
+    ) -> Store: ...
 
     def fullest_subscription(self, user: str) -> Host: ...
 
@@ -90,6 +93,11 @@ class Host:
     def backlog(self) -> Backlog | None:
         """The queue's messages, once its store is open."""
         return self._backlog if self._is_open else None
+
+    @property
+    def needs_store(self) -> bool:
+        """Whether the next turn opens a store."""
+        return not self._is_open or self._backlog.store.is_outdated
 
     @property
     def ready(self) -> int:
@@ -152,20 +160,16 @@ class Host:
             try:
                 await self._turn()
             except StreamlogError as error:
-                if not self._is_open or self._backlog.store.has_ended:
-                    self.end(unavailable(error.message) if self._is_open else error)
+                if self.needs_store or self._backlog.store.has_ended:
+                    self.end(error if self.needs_store else unavailable(error.message))
                     return
                 self._is_woken = True
                 await asyncio.sleep(RETRY_MS / 1_000)
         self._is_running = False
 
     async def _turn(self) -> None:
-        if not self._is_open:
-            store, node = await self._node.open_store(self.queue, self.wake), self._node
-            parts = node.forwarder, self._clock, self.tasks, self.wake
-            self._backlog, self._is_open = Backlog(self.queue, store, *parts), True
-            if self._options.requires_session and isinstance(store, LogStore):
-                self._sessions = Sessions(self.queue, store, self._backlog, self._clock, self.wake)
+        if self.needs_store:
+            await self._open_store()
         self._check_store()
         await self._review_fence()
         if not (self._is_measured or self._backlog.store.withholds):
@@ -182,6 +186,22 @@ class Host:
             if self.queue.ends_when_empty:
                 about = self._backlog.store, self._node.fences, len(self.consumers.all)
                 self._wake_at(await self.lifetime.review_list(self.queue, *about))
+
+    async def _open_store(self) -> None:
+        if former := self.backlog:
+            self._check_store()
+        store = await self._node.open_store(self.queue, self.wake, is_first=not former)
+        parts = self._node.forwarder, self._clock, self.tasks, self.wake
+        self._backlog, self._is_open = Backlog(self.queue, store, *parts), True
+        if self._options.requires_session and isinstance(store, LogStore):
+            self._sessions = Sessions(self.queue, store, self._backlog, self._clock, self.wake)
+        if former:
+            former.close()
+            store.is_inherited |= former.store.is_inherited
+            self._is_measured = False
+            for each in self.attachments:
+                if each.consumers:
+                    self._add_recipient(each)
 
     def _check_store(self) -> None:
         if self._backlog.store.has_ended:
@@ -360,6 +380,9 @@ class Host:
             raise unavailable(f"queue {self.queue.name!r} waits for its consumers after a failover")
 
     async def _publish(self, _: Attachment, request: pb.CarryRequest) -> pb.CarryResponse:
+        if isinstance(store := self._backlog.store, EmptyStore):
+            self._check_usable(needs_counts=False)
+            await store.until_replaced()
         # After a failover, the counts may be waiting for this very transaction.
         is_urgent = request.publish.transactional_id and self._options.overflow == "drop-head"
         self._check_usable(needs_counts=self._backlog.is_limited and not is_urgent)

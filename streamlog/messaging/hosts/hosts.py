@@ -32,6 +32,7 @@ from streamlog.model.messaging.arguments import queue_options
 from streamlog.model.messaging.entries import Entry, Leftover, Queue
 from streamlog.model.messaging.names import NATIVE_PREFIX
 from streamlog.model.partitioning import PartitionId
+from streamlog.model.settings.live import LiveSettings
 from streamlog.model.shares import Shares
 from streamlog.partitions.leader_calls import unavailable
 from streamlog.serving.error_mapping import to_proto
@@ -46,9 +47,15 @@ class Hosts:
     """The hosts of one node, by the names of their native queues."""
 
     def __init__(
-        self, mirror: Mirror, storage: Storage, forwarder: Forwarder, clock: Clock, fences: Fences
+        self,
+        settings: LiveSettings,
+        mirror: Mirror,
+        storage: Storage,
+        forwarder: Forwarder,
+        clock: Clock,
+        fences: Fences,
     ) -> None:
-        self._mirror, self._storage = mirror, storage
+        self._settings, self._mirror, self._storage = settings, mirror, storage
         self.forwarder, self.clock, self.fences = forwarder, clock, fences
         self.running: dict[str, Host] = {}
         self.failures: dict[str, str] = {}
@@ -107,12 +114,14 @@ class Hosts:
 
     # The services for hosts.
 
-    async def open_store(self, queue: Queue, wake: Callable[[], None]) -> Store:
+    async def open_store(self, queue: Queue, wake: Callable[[], None], *, is_first: bool) -> Store:
         if queue.node:
             return MemoryStore(
                 queue_options(queue.arguments).max_priority, self.memory, queue.owner
             )
-        store = await self._storage.open(queue, wake)
+        are_many = len(self._stored) > self._settings.now.messaging_prepared_queues
+        may_defer = is_first and are_many and bool(queue.queue_id)
+        store = await self._storage.open(queue, wake, may_defer=may_defer)
         self.failures.pop(native_name(queue), None)
         return store
 
@@ -181,6 +190,14 @@ class Hosts:
             for partition, names in self._unhosted.items() if self._mirror.is_current else ():
                 if names and self._storage.coordinator(partition):
                     self._start_some(names)
+            self._follow_topics()
+
+    def _follow_topics(self) -> None:
+        """Wake the hosts whose topics have appeared, as they do in a restore."""
+        changed = self._storage.changed_topics()
+        for name in self.running if changed is None else changed:
+            if (host := self.running.get(name)) and host.needs_store:
+                host.wake()
 
     def _start_some(self, names: dict[str, None]) -> None:
         for name in list(islice(names, STARTS_MAX)):

@@ -1,13 +1,14 @@
 """Creates and deletes the topic and the native queue behind a stored queue, at its coordinator.
 
 The catalog is the truth. Whoever hosts a queue creates what is missing, so no step needs to be
-atomic. All methods may be repeated, and raise StreamlogError.
+atomic. In a cluster with many queues, that waits for the queue's first message (ADR 76). All methods
+may be repeated, and raise StreamlogError.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from typing import Final
 
@@ -15,8 +16,11 @@ from replication.errors import ReplicationError
 from streamlog.cluster.cluster import Cluster
 from streamlog.cluster.metadata.records import Assignment
 from streamlog.coordinators.internal_topic import partition_of
+from streamlog.messaging.catalog.leader import SILENCE_S
 from streamlog.messaging.catalog.mirror import Mirror
+from streamlog.messaging.hosts.empty_store import EmptyStore
 from streamlog.messaging.hosts.log_store import LogStore, TrimPace
+from streamlog.messaging.hosts.store import Store
 from streamlog.messaging.v1 import catalog_pb2
 from streamlog.messaging.waiting import is_temporary
 from streamlog.model.errors import Reason, StreamlogError
@@ -55,7 +59,7 @@ class Storage:
     def __init__(self, cluster: Cluster, queues: Queues, mirror: Mirror) -> None:
         self._cluster, self._view, self._mirror = cluster, cluster.view, mirror
         self._coordinators, self._topic_access = queues.coordinators, queues.topic_access
-        self._pace = TrimPace()
+        self._pace, self._mark = TrimPace(), cluster.view.topic_changes.mark
 
     async def partition_of(self, name: str) -> PartitionId:
         """Return the partition of `__queues` whose leader coordinates a native queue."""
@@ -81,9 +85,18 @@ class Storage:
             why = f"queue {queue.name!r} needs the topic {topic.name}, which has another purpose"
             raise StreamlogError(Reason.DECLARATION_CONFLICT, why)
 
-    async def open(self, queue: Queue, wake: Callable[[], None]) -> LogStore:
+    def changed_topics(self) -> Iterable[str] | None:
+        """Return the topics that have changed since the last call, or None if any may have."""
+        changes = self._view.topic_changes
+        changed, self._mark = changes.since(self._mark), changes.mark
+        return None if changed is None else changed.values()
+
+    async def open(self, queue: Queue, wake: Callable[[], None], *, may_defer: bool) -> Store:
         """Return the store of a stored queue, or of a native one, which has no id."""
         name = native_name(queue)
+        needs_log = queue.forward_to or queue_options(queue.arguments).requires_session
+        if may_defer and not needs_log and (empty := await self._empty(name, wake)):
+            return empty
         native = await self._native(name)
         if not queue.queue_id:
             if native is None:
@@ -94,6 +107,7 @@ class Storage:
             # Its messages could otherwise be forwarded before their bindings are back.
             raise unavailable(f"the topic {topic_name} is being restored from a backup")
         if not queue.source_topic and (native is None or self._view.topic(name) is None):
+            self.check_unused(queue)
             await self._create_topic(name, queue.owner)
         if not (is_inherited := native is not None):
             native = await self._native(name, queue)
@@ -107,10 +121,25 @@ class Storage:
         store.is_inherited = is_inherited
         return store
 
-    async def _native(self, name: str, new: Queue | None = None) -> NativeQueue | None:
-        """Return a running native queue, after creating it if `new` is given."""
+    async def _empty(self, name: str, wake: Callable[[], None]) -> EmptyStore | None:
+        coordinator = await self._coordinator_of(name)
+        if name in coordinator.state or self._view.topic(name):
+            return None
+        store = EmptyStore(name, coordinator, self._view, wake)
+        # Nothing is stored about former hosts, so their consumers get time after any interruption.
+        reachable_s = max(coordinator.leading().began_s, self._mirror.current_since_s)
+        is_recent = asyncio.get_running_loop().time() < reachable_s + SILENCE_S
+        store.is_inherited = is_recent and coordinator.term > 1
+        return store
+
+    async def _coordinator_of(self, name: str) -> QueueCoordinator:
         if (coordinator := self.coordinator(await self.partition_of(name))) is None:
             raise unavailable(f"the coordinator of queue {name} is changing")
+        return coordinator
+
+    async def _native(self, name: str, new: Queue | None = None) -> NativeQueue | None:
+        """Return a running native queue, after creating it if `new` is given."""
+        coordinator = await self._coordinator_of(name)
         try:
             if new is not None:
                 await coordinator.create(_creation(new), Owner())
@@ -135,6 +164,8 @@ class Storage:
             except StreamlogError as error:
                 if error.reason is Reason.TOPIC_EXISTS:
                     break
+                if error.reason is Reason.INVALID_REPLICATION_FACTOR and not assigned:
+                    raise unavailable(f"{name} cannot be created yet: {error.message}") from None
                 if is_temporary(error) or not assigned:
                     raise
         with suppress(StreamlogError):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from typing import NamedTuple
 
@@ -24,10 +23,10 @@ class Taken(NamedTuple):
     sequence_number: int
 
 
-class Store(ABC):
+class Store:
     """Keeps messages in order of priority and arrival. Its coroutines raise StreamlogError.
 
-    The methods with a body here are those that have nothing to do in a store without a log.
+    The methods here are those of a store that has neither messages nor a log.
     """
 
     topics: Sequence[str] = ()
@@ -38,9 +37,9 @@ class Store(ABC):
     """The links that may hold messages, if the queue can move to another host."""
 
     @property
-    @abstractmethod
     def ready(self) -> int:
         """The number of messages that are not taken."""
+        return 0
 
     @property
     def has_offers(self) -> bool:
@@ -62,55 +61,56 @@ class Store(ABC):
         """Whether the queue has moved to another node."""
         return False
 
-    @abstractmethod
+    @property
+    def is_outdated(self) -> bool:
+        """Whether the host must open another store."""
+        return False
+
     async def append(self, records: Sequence[Record], batch: Publish) -> None:
         """Store records of a batch, unless its producer has stored it or one of a later epoch.
 
         Each record's `timestamp_delta_ms` is its time of arrival.
         """
+        raise NotImplementedError
 
-    @abstractmethod
     async def take(self, count: int) -> list[Taken]:
         """Take up to `count` messages, and about a mebibyte at most."""
+        return []
 
-    @abstractmethod
     async def peek(self, count: int) -> list[tuple[Record, int]]:
         """Return up to `count` of the next records, each with its time of arrival."""
+        return []
 
-    @abstractmethod
     async def browse(self, first: int, count: int) -> tuple[list[Browsed], int]:
         """Return up to `count` ready or taken messages from a sequence number on, and about a mebibyte.
 
         Also return the number at which to continue, or 0 if there are no more.
         """
+        return [], 0
 
-    @abstractmethod
     def is_taken(self, receipt: bytes) -> bool:
         """Return whether a receipt is still valid."""
+        return False
 
-    @abstractmethod
     async def taken(self, receipt: bytes) -> Taken | None:
         """Return a taken message again, unless the receipt is no longer valid."""
+        return None
 
-    @abstractmethod
     def settle(self, receipts: Sequence[bytes], how: Disposition) -> None:
         """Settle taken messages. Those that return keep their place in the order."""
 
-    @abstractmethod
     def purge(self) -> None:
         """Drop the ready messages."""
 
-    @abstractmethod
     async def ready_bytes(self) -> int:
         """Add up the sizes of the ready messages' bodies."""
+        return 0
 
-    @abstractmethod
     def close(self) -> None:
         """Release everything, because the host has ended."""
 
     def retry(self, receipts: Sequence[bytes], delay_ms: int, *, has_failed: bool) -> None:
         """Return messages that a client has seen. Only a store with a log can delay them."""
-        del delay_ms, has_failed
         self.settle(receipts, DISPOSITION_NACK)
 
     def when_committed(self, call: Callable[[], None], *, at_once: bool = False) -> None:
@@ -121,8 +121,8 @@ class Store(ABC):
         """Wait a while for the transactions whose messages `ready` counts. Return whether they ended."""
         return True
 
-    async def claim(self, receipts: Sequence[bytes]) -> None:  # noqa: B027
+    async def claim(self, receipts: Sequence[bytes]) -> None:
         """Keep messages that were taken at the former host."""
 
-    async def catch_up(self) -> None:  # noqa: B027
+    async def catch_up(self) -> None:
         """Offer the messages that were stored before this call."""

@@ -405,6 +405,13 @@ class NodeConfig:
         " again.",
         live=True,
     )
+    messaging_prepared_queues: int = setting(
+        IntegerSetting(500, 0, 100_000),
+        "While the cluster has at most this many stored queues, a queue gets its topic when it is"
+        " declared. Further queues get theirs with their first message, so they cost little until"
+        " then, and that message takes longer.",
+        live=True,
+    )
     mqtt_backlog_max_bytes: int = setting(
         IntegerSetting(4 * GIB, KIB, 1 << 40),
         "How much may wait for one MQTT session or shared subscription. Each QoS 1 or 2 message"

@@ -51,6 +51,9 @@ class SavedCatalog:
         self._topics = {each.topic.name: each.topic for each in manifest.topics}
         self._entries = in_order(map(decode_entry, saved.messaging))
         self._queues = {each.stored_name: each for each in self._entries if isinstance(each, Queue)}
+        stored = {*self._topics, *(each.head.name for each in saved.queues)}
+        self.unused = {name for name, each in self._queues.items() if not each.forward_to} - stored
+        """The names that the topics of queues would have had, if those had ever had a message."""
 
     def leftover_topics(self) -> set[str]:
         """Return the saved topics whose queues had been deleted."""
@@ -85,12 +88,13 @@ class SavedCatalog:
 
     def _all(self, restored: Collection[str]) -> list[Entry]:
         """Choose all but the queues of excluded topics. A queue without a saved topic begins empty."""
+        known = {*self._topics, *self.unused}
         return [
             each
             for each in self._entries
             if not isinstance(each, Queue)
             or _topic_of(each) in restored
-            or not (each.source_topic or each.stored_name in self._topics)
+            or not (each.source_topic or each.stored_name in known)
         ]
 
     def _of_topics(self, restored: Collection[str]) -> list[Entry]:

@@ -62,6 +62,11 @@ class Choice:
     ignores_schemas: bool = False
     """Whether the user accepts that the schema ids in the records mean something else here."""
 
+    def includes(self, topic: str) -> bool:
+        """Return whether the patterns choose a topic."""
+        is_named = any(fnmatchcase(topic, each) for each in self.topics or "*")
+        return is_named and not any(fnmatchcase(topic, each) for each in self.excluded)
+
 
 @dataclass(slots=True)
 class PlannedTopic:
@@ -102,7 +107,7 @@ def plan_restore(manifest: Manifest, saved: State, target: Cut, choice: Choice) 
     if "messaging" in choice.kinds and CATALOG in manifest.states:
         leftovers = catalog.leftover_topics()
         queues = [each for each in queues if not catalog.is_leftover(each)]
-    _plan_topics(plan, present, target, choice, leftovers)
+    _plan_topics(plan, present, target, choice, leftovers, catalog.unused)
     _plan_groups(plan, saved, present)
     _plan_queues(plan, queues, present, leftovers)
     _plan_messaging(plan, catalog, present, choice)
@@ -118,7 +123,7 @@ def plan_restore(manifest: Manifest, saved: State, target: Cut, choice: Choice) 
 
 
 def _plan_topics(
-    plan: Plan, present: State, target: Cut, choice: Choice, leftovers: set[str]
+    plan: Plan, present: State, target: Cut, choice: Choice, leftovers: set[str], unused: set[str]
 ) -> None:
     manifest, existing = plan.manifest, {each.name: each for each in present.topics}
     restore_id = str(manifest.cut_id % 2**53 + 1)
@@ -129,7 +134,7 @@ def _plan_topics(
         ):
             plan.present_ids[each.topic_id] = found.topic_id
     in_the_way, finished = [], []
-    for saved in _chosen(manifest, choice):
+    for saved in _chosen(manifest, choice, unused):
         if saved.topic.name in leftovers:
             plan.notes.append(
                 f"topic {saved.topic.name} is left out, because its queue had been deleted"
@@ -176,21 +181,16 @@ def _settings(saved: SavedTopic, choice: Choice) -> dict[str, str]:
     return without_purpose(name, {**kept, **chosen})
 
 
-def _chosen(manifest: Manifest, choice: Choice) -> list[SavedTopic]:
+def _chosen(manifest: Manifest, choice: Choice, unused: set[str]) -> list[SavedTopic]:
     topics = [each for each in manifest.topics if each.topic.name != internal_topics.MAILBOXES]
     names = [each.topic.name for each in topics]
     for pattern in (*choice.topics, *choice.excluded):
-        if not any(fnmatchcase(name, pattern) for name in names):
+        if not any(fnmatchcase(name, pattern) for name in (*names, *unused)):
             advice = (
                 f"it has {first_of(names) or 'no topics'}, and --backup chooses an earlier backup"
             )
             raise _refusal(f"backup {manifest.number} has no topic {pattern!r}", advice)
-    chosen = [
-        each
-        for each, name in zip(topics, names, strict=True)
-        if any(fnmatchcase(name, pattern) for pattern in choice.topics or "*")
-        and not any(fnmatchcase(name, pattern) for pattern in choice.excluded)
-    ]
+    chosen = [each for each in topics if choice.includes(each.topic.name)]
     if choice.new_name and len(chosen) != 1:
         raise _refusal(f"--as renames one topic, and {len(chosen)} were chosen", "give one --topic")
     return chosen
@@ -253,7 +253,7 @@ def _plan_queues(
 
 
 def _plan_messaging(plan: Plan, catalog: SavedCatalog, present: State, choice: Choice) -> None:
-    restored = {each.name for each in plan.topics}
+    restored = {each.name for each in plan.topics} | set(filter(choice.includes, catalog.unused))
     try:
         plan.state.messaging.extend(
             catalog.additions(restored, present, is_whole=not choice.topics)

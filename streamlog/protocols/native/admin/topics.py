@@ -7,7 +7,7 @@ from collections.abc import Callable
 from replication.ports import Call
 from streamlog.cluster.cluster import Cluster
 from streamlog.model.internal_topics import check_not_internal
-from streamlog.model.settings.topic import TOPIC_SETTINGS
+from streamlog.model.settings.topic import RESTORE_ID, TOPIC_SETTINGS
 from streamlog.protocols.native.admin.operations import assignments_of
 from streamlog.protocols.native.metadata import MetadataService
 from streamlog.serving.page_tokens import decode_token, encode_token, page_size
@@ -30,6 +30,8 @@ class TopicService:
         self, call: Call, request: pb.CreateTopicRequest
     ) -> pb.CreateTopicResponse:
         check_not_internal(request.name)
+        if RESTORE_ID not in request.config and not self._cluster.view.topic(request.name):
+            self._check_unowned(request.name)  # Its queue may not have needed it yet.
         topic = await self._cluster.create_topic(
             request.name,
             partition_count=request.partition_count,

@@ -7,7 +7,7 @@ from typing import Any, Final, TypeVar
 
 from starlette.responses import Response
 
-from streamlog.client.errors import rejected
+from streamlog.client.errors import ClientError, TopicUnknown, rejected
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.arguments import parse_arguments
 from streamlog.model.messaging.entities import is_dead_letter_queue
@@ -45,11 +45,20 @@ async def one_queue(visit: Visit) -> Response:
     return visit.page(
         "messaging_queue.html",
         queue=queue,
+        has_topic=bool(queue.topic) and await _exists(visit, queue.topic),
         is_dead_letter_queue=is_dead_letter_queue(name),
         bindings=visit.paged(bindings),
         listing=listing,
         consumers=consumers,
     )
+
+
+async def _exists(visit: Visit, topic: str) -> bool:
+    try:
+        await visit.admin.describe_topic(topic)
+    except ClientError as error:
+        return not isinstance(error, TopicUnknown)
+    return True
 
 
 async def create_queue(visit: Visit) -> Response:

@@ -274,3 +274,35 @@ def test_a_backup_has_a_commit_with_its_acknowledgement_or_neither(
     (target := make_world(source=world)).restore()
     expected = ([b"b"], [b"r"]) if moment == "undecided" else ([], [b"r", b"r"])
     assert (target.session().drain(), target.session().drain("r")) == expected
+
+
+def test_queues_without_topics_come_back_with_the_whole_cluster(make_world):
+    source = make_world(messaging_prepared_queues=0)
+    (client := source.session()).queue()
+    client.queue("unused")
+    client.bind("amq.fanout", "queue", "unused", "")
+    client.publish(b"a")
+    source.save()
+    (target := make_world(source=source, messaging_prepared_queues=0)).restore()
+    assert target.entries() == source.entries()
+    (client := target.session()).publish(b"b", exchange="amq.fanout")
+    assert (client.drain(), client.drain("unused")) == ([b"a"], [b"b"])
+
+
+def test_a_restore_brings_its_messages_to_a_queue_that_has_no_topic(world, client, make_world):
+    world.save()
+    target = make_world(source=world, messaging_prepared_queues=0)
+    (early := target.session()).queue()
+    early.consume()
+    target.restore()
+    assert [each.body for each in early.take(3)] == [b"a", b"b"]
+
+
+@pytest.mark.parametrize("choice", [{"topics": ["mq.default.a*"]}, {"excluded": ["mq.default.b"]}])
+def test_a_queue_without_a_topic_is_chosen_by_the_name_of_that_topic(make_world, choice):
+    source = make_world(messaging_prepared_queues=0)
+    for name in "ab":
+        source.session().queue(name)
+    source.save()
+    (target := make_world(source=source)).restore(**choice)
+    assert [each.name for each in target.entries()] == ["a"]

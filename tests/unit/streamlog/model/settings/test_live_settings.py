@@ -92,6 +92,7 @@ def test_the_live_settings_are_these() -> None:
         "groups.offset.retention.ms",
         "groups.survey.ms",
         "leader.return.ms",
+        "messaging.prepared.queues",
         "move.bytes.per.second",
         "mqtt.backlog.max.bytes",
         "mqtt.backlog.overflow",

@@ -1,0 +1,64 @@
+"""Stands for the messages of a stored queue that has never had one, and so has no topic (ADR 76).
+
+Invariant: a message is stored only after its native queue is committed. A coordinator whose
+majority confirms that there is no native queue therefore knows that the queue is empty.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+
+from replication.errors import ReplicationError
+from streamlog.cluster.view import ClusterView
+from streamlog.messaging.hosts.store import Store
+from streamlog.partitions.leader_calls import unavailable
+from streamlog.queues.coordinator import QueueCoordinator
+from streamlog.serving.error_mapping import to_streamlog_error
+
+
+class EmptyStore(Store):
+    """Its host replaces it as soon as it `is_outdated`."""
+
+    def __init__(
+        self, name: str, coordinator: QueueCoordinator, view: ClusterView, wake: Callable[[], None]
+    ) -> None:
+        self._name, self._coordinator, self._view, self._wake = name, coordinator, view, wake
+        self._closed: asyncio.Event | None = None
+        """It exists once a message waits for the next store."""
+        self._leading = coordinator.leading()
+        self._leading.on_end[wake] = None
+
+    @property
+    def has_ended(self) -> bool:
+        return not self._leading.is_current
+
+    @property
+    def is_outdated(self) -> bool:
+        exists = self._name in self._coordinator.state or self._view.topic(self._name)
+        return bool(exists or self._closed)
+
+    async def until_replaced(self) -> None:
+        """Have the host create the queue's topic, and wait for that."""
+        self._closed = self._closed or asyncio.Event()
+        self._wake()
+        await self._closed.wait()
+
+    async def catch_up(self) -> None:
+        try:
+            await self._coordinator.read(bool)
+        except ReplicationError as failure:
+            raise to_streamlog_error(failure) from None
+        if self.has_ended or self._name in self._coordinator.state:
+            self._wake()
+            raise unavailable(f"{self._name} has had messages at another node")
+
+    async def claim(self, receipts: Sequence[bytes]) -> None:
+        if receipts:  # A deposed host must not confirm their settlements.
+            await self.catch_up()
+
+    def close(self) -> None:
+        self._leading.on_end.pop(self._wake, None)
+        self._wake = lambda: None
+        if self._closed:
+            self._closed.set()

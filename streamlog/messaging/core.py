@@ -26,7 +26,6 @@ from streamlog.messaging.hub.spill import MailboxLog
 from streamlog.messaging.hub.uplink import Uplink
 from streamlog.messaging.live.relay import Relay
 from streamlog.messaging.outlets import Epochs
-from streamlog.messaging.streams.writers import Writers
 from streamlog.messaging.transactions.producers import Producers
 from streamlog.messaging.wires import Wires
 from streamlog.model.cluster_version import MESSAGING
@@ -98,7 +97,6 @@ class Core:
         self.hosts: Hosts = Hosts(settings, mirror, storage, forwarder, clock, fences)
         queues.service.check_unowned = self.hosts.check_unowned
         self.cluster, self.topic_access = cluster, queues.topic_access
-        self.stream_writers = Writers(cluster, queues.topic_access, clock, tasks)
         self.stream_groups = queues.stream_groups
         self.count_scheduled = queues.schedule_service.count
         self.cancel_scheduled = queues.schedule_service.cancel

@@ -7,7 +7,7 @@ import logging
 from collections import Counter
 from collections.abc import Callable, Sequence
 from itertools import count
-from typing import Final
+from typing import Any, Final, cast
 
 from replication.group import GroupHost
 from replication.ports import Clock, Random
@@ -29,6 +29,8 @@ from streamlog.messaging.outlets import (
     Starter,
     TopicOutlet,
 )
+from streamlog.messaging.streams.outlet import StreamOutlet
+from streamlog.messaging.streams.stream import Stream
 from streamlog.messaging.waiting import Changes
 from streamlog.messaging.wires import Wire, Wires
 from streamlog.model.errors import Reason, StreamlogError
@@ -72,7 +74,8 @@ class Destinations:
         sending = Sending(tasks, ByteBudget(SENDING_BYTES_MAX), Starter(tasks))
         self._node = Surroundings(sending, Epochs(cluster), self.ids, self._connect)
         self._links: dict[tuple[str, str, int], Link] = {}
-        self._others: dict[tuple[str, str, str], Outlet] = {}
+        self._others: dict[tuple[str, str, str], Outlet[Any]] = {}
+        self._stream_epochs = Epochs(cluster)
         self.unstored, self.changes = Shares(UNSTORED_BYTES_MAX), Changes()
         self.counters: Counter[str] = Counter()
         """The number of messages since the node started, by what has happened to them."""
@@ -137,7 +140,7 @@ class Destinations:
             await each.partition_count() if isinstance(each := self.outlet(to), TopicOutlet) else 1
         )
 
-    def outlet(self, to: Binding) -> Outlet:
+    def outlet(self, to: Binding) -> Outlet[bytes]:
         """Return the outlet of a destination. Use it before the next `await`."""
         name = to.destination
         if to.kind == QUEUE:
@@ -148,7 +151,14 @@ class Destinations:
             self._others[key] = self._new_outlet(to)
         return self._others[key]
 
-    def _new_outlet(self, to: Binding) -> Outlet:
+    def stream_outlet(self, stream: Stream) -> StreamOutlet:
+        """Return the outlet of a stream. Use it before the next `await`."""
+        if (key := ("stream", "", stream.topic.name)) not in self._others:
+            parts = self._node.sending, self._stream_epochs, self._clock
+            self._others[key] = StreamOutlet(stream, *parts)
+        return cast(StreamOutlet, self._others[key])
+
+    def _new_outlet(self, to: Binding) -> Outlet[bytes]:
         name, sending = to.destination, self._node.sending
         if to.kind == TOPIC:
             parts = self._queues, self._data.appender, self._node.epochs, self._clock

@@ -54,7 +54,7 @@ class Surroundings(NamedTuple):
     """Returns the wire to a queue's host, and this node's id as a member of the catalog."""
 
 
-class Link(Outlet):
+class Link(Outlet[bytes]):
     """One node's link to one queue."""
 
     def __init__(self, queue: Queue, node: Surroundings) -> None:

@@ -15,7 +15,7 @@ from contextlib import suppress
 from copy import deepcopy
 from functools import partial
 from itertools import pairwise
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, Generic, NamedTuple, TypeVar
 
 from replication.ports import Clock, Random
 from replication.tasks import TaskOwner
@@ -132,12 +132,12 @@ class Sending(NamedTuple):
     starter: Starter
 
 
-class Outlet(ABC):
-    """The way from one node to one destination."""
+class Outlet(ABC, Generic[SizedT]):
+    """The way from one node to one destination. Only a stream's records are not serialized."""
 
     def __init__(self, sending: Sending) -> None:
         (self._tasks, self._memory, self._starter), self._is_sending = sending, False
-        self._parcels: list[tuple[Sequence[bytes], Callable[[Refusals], None]]] = []
+        self._parcels: list[tuple[Sequence[SizedT], Callable[[Refusals], None]]] = []
         self._joined: list[int] = []
         """The indexes at which the batch that is under way must not be divided."""
         self.stored_behind = 0
@@ -148,14 +148,14 @@ class Outlet(ABC):
         """Whether the outlet may be discarded."""
         return not self._is_sending
 
-    def put(self, records: Sequence[bytes], done: Callable[[Refusals], None]) -> None:
+    def put(self, records: Sequence[SizedT], done: Callable[[Refusals], None]) -> None:
         """Store a parcel of serialized records after all earlier ones, and then call `done`."""
         self._parcels.append((records, done))
         if not self._is_sending:
             self._is_sending = True
             self._starter.start(self._send)
 
-    async def store_once(self, records: list[bytes], stamp: Stamp) -> Refusals:
+    async def store_once(self, records: list[SizedT], stamp: Stamp) -> Refusals:
         """Store a batch that another node may repeat with the same stamp.
 
         This default is for a destination that cannot recognize the repetition.
@@ -166,13 +166,13 @@ class Outlet(ABC):
         return await answers.get()
 
     @abstractmethod
-    async def _store(self, records: list[bytes]) -> Refusals:
+    async def _store(self, records: list[SizedT]) -> Refusals:
         """Store a batch, or raise the StreamlogError that applies to all its records."""
 
     async def _send(self) -> None:
         self._starter.started()
         while self._parcels:
-            batch, waiting, size_bytes = list[bytes](), [], 0
+            batch, waiting, size_bytes = list[SizedT](), [], 0
             self._joined = []
             for records, done in self._parcels:
                 if len(batch) >= BATCH_RECORDS or size_bytes >= BATCH_BYTES:
@@ -197,7 +197,7 @@ class Outlet(ABC):
         self._is_sending = False
 
 
-class TopicOutlet(Outlet):
+class TopicOutlet(Outlet[bytes]):
     """Appends messages to a topic, whose partitions are chosen by key as a producer would."""
 
     def __init__(
@@ -312,7 +312,7 @@ class TopicOutlet(Outlet):
         await retrying(attempt, None)
 
 
-class DelayOutlet(Outlet):
+class DelayOutlet(Outlet[bytes]):
     """Schedules messages into the topic of the queue that feeds a delayed exchange.
 
     A record's id, if it has one, is the id by which it can be cancelled.

@@ -310,6 +310,12 @@ class TopicAccess:
         """Store a batch once, and return where. This may change the request's records."""
         return await self._calls.call(to, "Append", request, AppendResponse)
 
+    async def place(self, to: PartitionId, request: AppendRequest) -> AppendResponse:
+        """Do what `send` does, but fail unless the response has the batch's offset and time."""
+        if not (stored := await self.send(to, request)).HasField("base_offset"):
+            raise unavailable("the partition's leader is changing")
+        return stored
+
     async def trim(self, partition: PartitionId, before: int) -> None:
         """Delete the partition's records below an offset, once no running backup needs them."""
         await self.trim_holds.wait()

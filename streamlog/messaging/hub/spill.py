@@ -24,7 +24,6 @@ from streamlog.messaging.outlets import Epochs
 from streamlog.messaging.waiting import Changes
 from streamlog.model.errors import StreamlogError
 from streamlog.model.partitioning import PartitionId
-from streamlog.partitions.leader_calls import unavailable
 from streamlog.queues.core.state import Message
 from streamlog.queues.rows import numbered
 from streamlog.queues.topic_access import TopicAccess
@@ -76,9 +75,7 @@ class MailboxLog:
             request = AppendRequest(
                 producer_id=producer_id, epoch=epoch, records={"records": batch}
             )
-            stored = await self.access.send(await self.partition(), request)
-        if not stored.HasField("base_offset"):
-            raise unavailable("the partition's leader is changing")
+            stored = await self.access.place(await self.partition(), request)
         self._failures = 0
         return range(stored.base_offset, stored.base_offset + len(batch))
 

@@ -189,7 +189,7 @@ class Relay:
                 each.end(too_slow("it is furthest behind, and the node needs the memory"))
 
 
-class LiveOutlet(Outlet):
+class LiveOutlet(Outlet[bytes]):
     """The way from one node to the live subscriptions of a virtual host. It refuses nothing."""
 
     def __init__(self, vhost: str, sending: Sending, relay: Relay, counters: Counter[str]) -> None:

@@ -4,8 +4,9 @@
 |---|---|
 | `names` | Converts between the key of a stream and the name of its topic. |
 | `entries` | Defines ids, and converts between an entry's fields and a record. |
-| `stream` | Reads, counts and trims one stream, from any node. |
-| `writers` | Appends entries in batches that all connections of a node share. |
+| `stream` | Reads, appends to, counts and trims one stream, from any node. |
+| `outlet` | Appends entries in batches that all connections of a node share. |
+| `part` | Appends the entries of a commit. |
 | `reading` | Collects the entries of one reply, and waits for new ones. |
 | `streams` | Gives a session its streams, under its permissions and quotas. |
 | `groups` | Manages and describes consumer groups, which are native queues. |

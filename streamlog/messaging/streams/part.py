@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from functools import partial
 
+from streamlog.messaging.core import Core
 from streamlog.messaging.outlets import append_request, batches_of
+from streamlog.messaging.streams.outlet import Added, Addition, finish, stamped
 from streamlog.messaging.streams.stream import Stream
-from streamlog.messaging.streams.writers import Added, Addition, Writers, finish
 from streamlog.messaging.transactions.parts import Part
 from streamlog.queues.v1.leader_service_pb2 import AppendResponse
 from streamlog.transactions.v1.transactions_pb2 import Writer
@@ -16,8 +16,8 @@ from streamlog.transactions.v1.transactions_pb2 import Writer
 class StreamPart(Part):
     """The entries for one stream. Their callbacks are called only if the commit succeeds."""
 
-    def __init__(self, writers: Writers, stream: Stream) -> None:
-        self._writers, self._stream, self.additions = writers, stream, list[Addition]()
+    def __init__(self, core: Core, stream: Stream) -> None:
+        self._core, self._stream, self.additions = core, stream, list[Addition]()
         self.results: list[asyncio.Future[Added]] = []
         """The future that the callback of each addition completes."""
         self._stored: list[AppendResponse] = []
@@ -27,14 +27,14 @@ class StreamPart(Part):
         return len(batches_of(self.additions)) == 1
 
     async def store_alone(self) -> None:
-        for index, each in enumerate(self.additions):
-            each.is_joined = index > 0
-            self._writers.add(self._stream, each)
+        self._core.destinations.stream_outlet(self._stream).add(*self.additions)
         await asyncio.wait(self.results)
 
     async def store_in(self, writer: Writer) -> bool:
         self._stored = [
-            await self._writers.append(self._stream, batch, partial(append_request, writer, first))
+            await self._stream.append(
+                append_request(writer, first, stamped(batch, self._core.clock))
+            )
             for first, batch in batches_of(self.additions)
         ]
         return True

@@ -1,4 +1,4 @@
-"""Reads, counts and trims one stream from any node, through the cache that queues use.
+"""Reads, appends to, counts and trims one stream from any node, through the cache that queues use.
 
 An entry's id is its record's append time and offset. A partition's append time does not go back, so
 ids rise. Producers' own timestamps may go back, so the ids of such a topic all have one time.
@@ -12,6 +12,7 @@ from __future__ import annotations
 import asyncio
 from bisect import bisect_left
 from collections.abc import Awaitable, Callable, Sequence
+from copy import deepcopy
 from functools import partial
 from typing import Final, NamedTuple, TypeVar
 
@@ -20,6 +21,7 @@ from streamlog.messaging.streams.entries import FIRST_ID, NO_TIME, Entry, EntryI
 from streamlog.messaging.waiting import OPERATION_S, retrying
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.queues.topic_access import Batch, TopicAccess
+from streamlog.queues.v1.leader_service_pb2 import AppendRequest, AppendResponse
 from streamlog.storage.validation import TIMESTAMP_MS_MAX
 from streamlog.v1.record_pb2 import Record
 
@@ -79,6 +81,16 @@ class Stream:
             return await attempt()
 
         return await retrying(unless_deleted, timeout_s)
+
+    def latest(self) -> Stream:
+        """Return the stream that has this one's name now, or else this one."""
+        topic = self._access.view.topic(self.topic.name)
+        return Stream(topic, self._access) if topic else self
+
+    async def append(self, request: AppendRequest) -> AppendResponse:
+        """Store a batch once, however long that takes."""
+        attempt = partial(self._access.place, self.partition)
+        return await self.retrying(lambda: attempt(deepcopy(request)), None)
 
     async def bounds(self) -> Bounds:
         """Return bounds that reflect every append and trim that was answered before the call."""

@@ -20,9 +20,9 @@ from streamlog.messaging.guard import Guard
 from streamlog.messaging.hosts.storage import NEW_TOPIC_MS
 from streamlog.messaging.streams.entries import FIELDS_MAX, record_of
 from streamlog.messaging.streams.names import topic_of
+from streamlog.messaging.streams.outlet import Added, Addition
 from streamlog.messaging.streams.part import StreamPart
 from streamlog.messaging.streams.stream import Stream, Trim
-from streamlog.messaging.streams.writers import Added, Addition
 from streamlog.messaging.transactions.bundle import Bundle
 from streamlog.messaging.waiting import retrying
 from streamlog.model.access.rules import Usage
@@ -179,7 +179,7 @@ class Streams:
         added: asyncio.Future[Added] = asyncio.get_running_loop().create_future()
         create = partial(self.create, key) if may_create else None
         if bundle:
-            part = bundle.part(partial(StreamPart, core.stream_writers, stream), topic.topic_id)
+            part = bundle.part(partial(StreamPart, core, stream), topic.topic_id)
             part.additions.append(Addition(record, size_bytes, trim, create, added.set_result))
             part.results.append(added)
             bundle.charge(size_bytes)
@@ -196,7 +196,9 @@ class Streams:
         guard.charge(Usage.PRODUCE, size_bytes)
         flow.count_unstored(held_bytes)
         core.destinations.unstored.take(guard.user, held_bytes)
-        core.stream_writers.add(stream, Addition(record, size_bytes, trim, create, done))
+        core.destinations.stream_outlet(stream).add(
+            Addition(record, size_bytes, trim, create, done)
+        )
         return added
 
     def _audit_trimming(self, topic: Topic) -> None:

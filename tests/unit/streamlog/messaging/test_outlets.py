@@ -11,7 +11,7 @@ from streamlog.serving.budget import ByteBudget
 def test_a_wide_fanout_starts_its_outlets_over_several_turns():
     turn, turns, stored = 0, Counter(), []
 
-    class Counting(Outlet):
+    class Counting(Outlet[bytes]):
         async def _store(self, records):
             turns[turn] += 1
             stored.append(records)

@@ -191,7 +191,11 @@ class ClusterView:
 
     def allows_reports(self) -> bool:
         """Return whether the cluster version lets controllers send reports to the other nodes."""
-        return self._state is not None and self._state.cluster_version >= CONTROLLER_REPORTS
+        return self.has_version(CONTROLLER_REPORTS)
+
+    def has_version(self, version: int) -> bool:
+        """Return whether the cluster is known to have at least this version."""
+        return self._state is not None and self._state.cluster_version >= version
 
     def deleted_groups(self, group_ids: Iterable[GroupId]) -> list[GroupId]:
         """Return those of the Raft groups whose topics were deleted. This visits all partitions."""

@@ -289,7 +289,7 @@ class Channel:
 
     def accepts_returns(self, link: Link) -> bool:
         """Return whether a queue has the outcome "returned". Any other takes it for "requeued"."""
-        return bool(link.options.retry_type) and self._core.has_version(DELAYED_RETRIES)
+        return bool(link.options.retry_type) and self._core.view.has_version(DELAYED_RETRIES)
 
     async def flush(self) -> None:
         """Wait until all messages so far are stored, and all settlements are committed."""

@@ -107,10 +107,6 @@ class Core:
         self.require_version("exchanges and their queues", MESSAGING)
         return await self.mirror.current()
 
-    def has_version(self, version: int) -> bool:
-        """Return whether the cluster has at least this version."""
-        return self.view.state is not None and self.view.state.cluster_version >= version
-
     def require_version(self, what: str, needed: int) -> None:
         """Raise UNSUPPORTED_VERSION unless the cluster has the version that these things need."""
         assert self.view.state is not None

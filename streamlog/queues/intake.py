@@ -118,16 +118,12 @@ class Intake:
     @property
     def stores_runs(self) -> bool:
         """Whether all nodes understand runs and reservations."""
-        return self._has_version(QUEUE_RUNS)
+        return self._topic_access.view.has_version(QUEUE_RUNS)
 
     @property
     def stores_recipients(self) -> bool:
         """Whether every coordinator keeps the list of a queue's recipients up to date."""
-        return self._has_version(QUEUE_RECIPIENTS)
-
-    def _has_version(self, version: int) -> bool:
-        state = self._topic_access.view.state
-        return state is not None and state.cluster_version >= version
+        return self._topic_access.view.has_version(QUEUE_RECIPIENTS)
 
     def wake(self) -> None:
         """Wake the readers that sleep, which first skip the records that the filters left out."""
@@ -486,7 +482,9 @@ class Intake:
                 offset = end
             if offset < end or offset >= stop:
                 break
-        if queue.postponed or (queue.config.order == "key" and self._has_version(POSTPONED_KEYS)):
+        if queue.postponed or (
+            queue.config.order == "key" and self._topic_access.view.has_version(POSTPONED_KEYS)
+        ):
             queue.admit_or_postpone(rows, now)
         else:
             for row in rows:

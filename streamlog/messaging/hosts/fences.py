@@ -69,8 +69,7 @@ class Fences:
 
         Return 0 for a transient queue, which never gets another host, and in an older cluster.
         """
-        assert self._view.state is not None
-        is_supported = queue.ends_when_empty or self._view.state.cluster_version >= QUEUE_FENCES
+        is_supported = queue.ends_when_empty or self._view.has_version(QUEUE_FENCES)
         if queue.node or not is_supported:
             return 0
         fence, committed = self._random.getrandbits(63) + 1, asyncio.Event()

@@ -199,8 +199,7 @@ class Seat:
         self._destinations.refused(to, 1, error)
 
     def limits(self) -> Limits:
-        now, state = self._settings.now, self._view.state
-        has_disk = state is not None and state.cluster_version >= MAILBOXES_ON_DISK
+        now, has_disk = self._settings.now, self._view.has_version(MAILBOXES_ON_DISK)
         size_bytes = now.mqtt_backlog_max_bytes
         size_bytes = size_bytes if has_disk else min(size_bytes, IN_MEMORY_BYTES_MAX)
         return Limits(size_bytes, now.mqtt_backlog_overflow == "refuse", has_disk)

@@ -51,7 +51,7 @@ class Bundle:
 
     def __init__(self, session: Definitions) -> None:
         self._session, self._core, self._user = session, session.core, session.guard.user
-        self.is_atomic = self._core.has_version(QUEUE_TRANSACTIONS)
+        self.is_atomic = self._core.view.has_version(QUEUE_TRANSACTIONS)
         """Whether the cluster can make acknowledgements and streams part of a commit."""
         self._parts: dict[tuple[object, ...], Part] = {}
         self._others: dict[Binding, list[bytes]] = {}
@@ -149,7 +149,7 @@ class Bundle:
         if self._is_one_batch():
             return list(others)
         size_bytes = sum([len(each) + ROW_BYTES for records in others.values() for each in records])
-        if size_bytes > HUB_BYTES_MAX or not self._core.has_version(DEVICES):
+        if size_bytes > HUB_BYTES_MAX or not self._core.view.has_version(DEVICES):
             if may_split or (self.is_atomic and all(to.kind in (QUEUE, LIVE) for to in others)):
                 return list(others)
             why = f"the copies of a transaction's messages may have {HUB_BYTES_MAX:,} bytes"

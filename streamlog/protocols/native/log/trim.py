@@ -45,7 +45,7 @@ async def trim_partitions(
         except StreamlogError as error:
             blank.error.CopyFrom(to_proto(error))
             return blank
-        is_exact = view.state is not None and view.state.cluster_version >= COMPACTION
+        is_exact = view.has_version(COMPACTION)
         return await answered_by_leader(
             partitions, blank, partial(_fill, trim.before_offset, is_exact, timeout_ms / 1_000)
         )

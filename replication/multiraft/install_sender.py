@@ -37,7 +37,8 @@ from replication.types import LogPosition, Membership, NodeId, Offset, Position,
 
 _ANSWER_TIMEOUT_S = 30.0
 """How long the sender waits for each response, including the one that follows the final fsync."""
-
+_LOG_EVERY_S = 10.0
+"""Failed copies to one node are logged this seldom, because all its groups fail for one reason."""
 
 _LOG = logging.getLogger(__name__)
 
@@ -70,6 +71,7 @@ class InstallSender:
         self._tasks = tasks
         self._slots = asyncio.Semaphore(settings.installs_max)
         self._busy: dict[NodeId, asyncio.Lock] = {}
+        self._quiet_until_s: dict[NodeId, float] = {}
 
     def begin(self, group: DrivenReplica, to: ReplicaId) -> None:
         """Carry out BeginInstall in a task, which later steps InstallSucceeded or InstallFailed."""
@@ -90,10 +92,7 @@ class InstallSender:
                 ProtocolError,
                 LogCorrupt,  # The log's owner has been notified and repairs it.
             ) as error:
-                _LOG.warning(
-                    "copy_failed",
-                    extra={"group": group.group_id, "to_node": node_id, "reason": str(error)},
-                )
+                self._log_failure(group, node_id, error)
             else:
                 if group.leads(term):
                     group.step(InstallSucceeded(to, end))
@@ -103,6 +102,15 @@ class InstallSender:
         await asyncio.sleep(pause_ms / 1_000)
         if group.leads(term):
             group.step(InstallFailed(to))
+
+    def _log_failure(self, group: DrivenReplica, node_id: NodeId, error: Exception) -> None:
+        now_s = asyncio.get_running_loop().time()
+        if now_s >= self._quiet_until_s.get(node_id, now_s):
+            self._quiet_until_s[node_id] = now_s + _LOG_EVERY_S
+            _LOG.warning(
+                "copy_failed",
+                extra={"group": group.group_id, "to_node": node_id, "reason": str(error)},
+            )
 
     async def _copy_to(
         self, group: DrivenReplica, to: ReplicaId, node_id: NodeId, term: Term

@@ -21,7 +21,12 @@ _IDENTITY: Final = struct.Struct("<QQQIQ")
 
 
 async def write_log_file(
-    disk: Disk, path: str, magic: bytes, identity: SegmentIdentity, content: bytes
+    disk: Disk,
+    path: str,
+    magic: bytes,
+    identity: SegmentIdentity,
+    content: bytes,
+    prefix: bytes = b"",
 ) -> None:
     """Replace the file at `path`, which is durable on return. Raises OSError."""
     head = _IDENTITY.pack(
@@ -30,7 +35,7 @@ async def write_log_file(
         identity.partition,
         identity.group_id,
     )
-    await write_sealed(disk, path, magic, LOG_FILE_VERSION, head + content)
+    await write_sealed(disk, path, magic, LOG_FILE_VERSION, content, head + prefix)
 
 
 async def read_log_file(

@@ -59,14 +59,20 @@ async def create_anew(disk: Disk, path: str, *, journal: bool = False) -> File:
         return await disk.open(path, create=True, journal=journal)
 
 
-async def write_sealed(disk: Disk, path: str, magic: bytes, version: int, content: bytes) -> None:
-    """Replace the file at `path`, which is durable on return. Raises OSError."""
+async def write_sealed(
+    disk: Disk, path: str, magic: bytes, version: int, content: bytes, prefix: bytes = b""
+) -> None:
+    """Replace the file at `path`, which is durable on return. Raises OSError.
+
+    A short `prefix` precedes the content in the file, which saves copying a large content.
+    """
     temporary = path + _TEMPORARY_SUFFIX
     file = await create_anew(disk, temporary)
     try:
-        await file.write(0, [_head(magic, version, content)])
-        for at in range(0, len(content), _WRITE_BYTES):
-            await file.write(_HEAD.size + at, [content[at : at + _WRITE_BYTES]])
+        await file.write(0, [_head(magic, version, content, prefix)])
+        for at in range(-len(prefix), len(content), _WRITE_BYTES):
+            piece = prefix * (at < 0) + content[max(0, at) : at + _WRITE_BYTES]
+            await file.write(_HEAD.size + len(prefix) + at, [piece])
         await file.sync()
     finally:
         await file.close()
@@ -92,9 +98,9 @@ def seal(magic: bytes, version: int, content: bytes) -> bytes:
     return _head(magic, version, content) + content
 
 
-def _head(magic: bytes, version: int, content: bytes) -> bytes:
-    rest = _AFTER_CRC.pack(version, len(content))
-    crc = google_crc32c.extend(google_crc32c.value(rest), content)
+def _head(magic: bytes, version: int, content: bytes, prefix: bytes = b"") -> bytes:
+    rest = _AFTER_CRC.pack(version, len(prefix) + len(content))
+    crc = google_crc32c.extend(google_crc32c.value(rest + prefix), content)
     return magic + int(crc).to_bytes(4, "little") + rest
 
 

@@ -26,8 +26,7 @@ async def save(
     disk: Disk, path: str, identity: SegmentIdentity, through: LogPosition, data: bytes
 ) -> None:
     """Replace the snapshot, which is durable on return. Raises OSError."""
-    content = _HEAD.pack(through.end, through.term) + data
-    await write_log_file(disk, path, _MAGIC, identity, content)
+    await write_log_file(disk, path, _MAGIC, identity, data, _HEAD.pack(through.end, through.term))
 
 
 async def load_below(

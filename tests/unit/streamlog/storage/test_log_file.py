@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 from dataclasses import replace
 
 import pytest
@@ -33,6 +34,16 @@ def test_what_was_written_is_read() -> None:
         await write_log_file(disk, PATH, MAGIC, IDENTITY, b"content")
         for identity in (IDENTITY, None):
             assert await read_log_file(disk, PATH, MAGIC, identity) == b"content"
+
+    run(work())
+
+
+@pytest.mark.parametrize("size_bytes", [0, 1, (1 << 20) - 40, 1 << 20, (2 << 20) + 1])
+def test_a_prefix_becomes_the_beginning_of_the_content(size_bytes: int) -> None:
+    async def work() -> None:
+        disk, content = await new_disk(), random.Random(0).randbytes(size_bytes)
+        await write_log_file(disk, PATH, MAGIC, IDENTITY, content, b"head")
+        assert await read_log_file(disk, PATH, MAGIC, IDENTITY) == b"head" + content
 
     run(work())
 

@@ -32,6 +32,10 @@ _TRUE = ("true", "yes", "on", "1")
 _FALSE = ("false", "no", "off", "0")
 UNLIMITED_WORDS = ("unlimited", "infinite")
 """The words that mean "no limit" for a setting that allows it. Output uses the first."""
+_UNIT_HINTS = {
+    "ms": "; the units are ms, s, m, h, d and w",
+    "bytes": "; the units are B, KB, MB, GB and TB, or KiB, MiB, GiB and TiB",
+}
 _EXAMPLES = {"ms": 86_400_000, "bytes": 10 << 30, "bytes/s": 64 << 20}
 """An example value per unit, for error messages about settings whose default is not positive."""
 
@@ -147,7 +151,9 @@ class IntegerSetting(Setting[int]):
             return self.unlimited
         value = parse_quantity(text, self.unit)
         if value is None:
-            raise refusal(self.key, text, f"a whole number, {self._shown}")
+            raise refusal(
+                self.key, text, f"a whole number, {self._shown}{_UNIT_HINTS.get(self.unit, '')}"
+            )
         if not self._is_allowed(value):
             raise refusal(self.key, text, self._shown)
         return value

@@ -111,6 +111,7 @@ def test_what_may_mean_something_else_is_refused(key: str, text: str) -> None:
         TOPIC_SETTINGS[key].parse(text)
     assert f"{key} = '{text}'" in caught.value.message
     assert ("for example" in caught.value.message) == (key != "compression.level")
+    assert ("the units are" in caught.value.message) == (key != "compression.level")
 
 
 @given(st.integers(0, 2**62), st.sampled_from(["ms", "bytes", "bytes/s", "records", ""]))

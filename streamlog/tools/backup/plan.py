@@ -5,6 +5,7 @@ A restore only adds. It never changes a topic, a queue, a user or a schema that 
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
@@ -292,6 +293,15 @@ def _plan_hub(plan: Plan, saved: State, present: State, users: set[str]) -> None
         plan.notes.append(
             "an MQTT client resumes its session only as the same user, or again without a login, so"
             " this cluster must be secured in the same way as the saved one"
+        )
+    backlogs = Counter[tuple[str, ...]]()
+    for piece in plan.state.hub:
+        for copy in piece.copies:
+            backlogs[tuple(copy.mailbox)] += piece.chunk.size_bytes + len(piece.message.record)
+    if backlogs:
+        plan.notes.append(
+            f"the largest MQTT backlog has {max(backlogs.values()):,} bytes, and the restore stops"
+            " if that exceeds mqtt.backlog.max.bytes of this cluster, which is 4 GiB by default"
         )
     if unknown:
         plan.notes.append(

@@ -105,7 +105,9 @@ def test_backlogs_on_disk_are_saved_while_their_subscribers_take_them(
 
     world.save_around(take_all)
     target = make_world(source=world)
-    target.restore()
+    notes = str(target.restore().notes)
+    largest = max(each.size_bytes for each in hub_state(target).mailboxes.with_messages)
+    assert f"the largest MQTT backlog has {largest:,} bytes" in notes
     assert MAILBOXES not in target.topics()
     target.run(1)
     assert rows_of(target, Chunk)

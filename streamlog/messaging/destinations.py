@@ -46,8 +46,15 @@ from streamlog.serving.budget import ByteBudget
 UNSTORED_BYTES_MAX: Final = 128 << 20
 """Publishers wait while a node has this many bytes of messages that are not stored yet."""
 MESSAGE_OVERHEAD_BYTES: Final = 200
+REFUSING_MS: Final = 600_000
+"""How long a refusal is remembered. It exceeds the longest pause of common clients between attempts."""
 
 _LOG = logging.getLogger(__name__)
+
+
+def place_of(to: Binding) -> tuple[str, str, str]:
+    """Return what all bindings with the same destination have in common."""
+    return to.kind, "" if to.kind == TOPIC else to.vhost, to.destination
 
 
 class Destinations:
@@ -77,6 +84,8 @@ class Destinations:
         self._others: dict[tuple[str, str, str], Outlet[Any]] = {}
         self._stream_epochs = Epochs(cluster)
         self.unstored, self.changes = Shares(UNSTORED_BYTES_MAX), Changes()
+        self.refusing: dict[tuple[str, ...], float] = {}
+        """The time of each destination's last refusal, by `place_of`."""
         self.counters: Counter[str] = Counter()
         """The number of messages since the node started, by what has happened to them."""
         self._log_limit = LogLimit(lambda: clock.monotonic_ms() / 1_000)
@@ -119,15 +128,18 @@ class Destinations:
             self.outlet(to).put(records, stored)
         return size_bytes
 
-    async def store(self, to: Binding, records: Sequence[bytes], user: str) -> Refusals:
+    async def store(
+        self, to: Binding, records: Sequence[bytes], user: str, connection: int = 0
+    ) -> Refusals:
         """Do what `put` does, and wait for the refusals. A cancellation does not stop the storing."""
         answers: asyncio.Queue[Refusals] = asyncio.Queue()
-        self.put(to, records, user, answers.put_nowait)
+        self.put(to, records, user, answers.put_nowait, connection)
         return await answers.get()
 
     def refused(self, to: Binding, messages: int, error: StreamlogError) -> None:
         """Count and log a refusal, because a publisher without confirms never learns of it."""
         self.counters["refused"] += messages
+        self.refusing[place_of(to)] = self._clock.monotonic_ms()
         if self._log_limit.allows(to.destination, error.reason.name):
             _LOG.warning(
                 "messages_refused",
@@ -146,8 +158,7 @@ class Destinations:
         if to.kind == QUEUE:
             queue = self._mirror.topology.queues.get((to.vhost, name))
             return self.link(queue or Queue(to.vhost, name, node=names.node_of_reply_queue(name)))
-        key = to.kind, "" if to.kind == TOPIC else to.vhost, name
-        if key not in self._others:
+        if (key := place_of(to)) not in self._others:
             self._others[key] = self._new_outlet(to)
         return self._others[key]
 
@@ -168,7 +179,9 @@ class Destinations:
         return DelayOutlet(names.stored_name(to.vhost, name), sending, self._queues, self._random)
 
     def discard_idle(self) -> None:
-        """Forget the outlets that nobody uses at the moment."""
+        """Forget the outlets that nobody uses at the moment, and old refusals."""
+        since_ms = self._clock.monotonic_ms() - REFUSING_MS
+        self.refusing = {key: at_ms for key, at_ms in self.refusing.items() if at_ms > since_ms}
         self._others = {key: each for key, each in self._others.items() if not each.is_idle}
         for key in [key for key, each in self._links.items() if each.is_idle]:
             self._links.pop(key).end(StreamlogError(Reason.UNKNOWN_QUEUE, "the link was idle"))

@@ -14,6 +14,7 @@ from typing import Final
 
 from streamlog.messaging.catalog.router import COPIES_MAX, DELAY, route
 from streamlog.messaging.definitions import Definitions
+from streamlog.messaging.destinations import place_of
 from streamlog.messaging.flow import Flow
 from streamlog.messaging.guard import check_destination
 from streamlog.messaging.outlets import BATCH_BYTES, BATCH_RECORDS, Refusals, Whole
@@ -94,6 +95,29 @@ class Publisher:
         self._body_bytes = len(body)
         self.published += 1
         return bool(self._destinations)
+
+    async def publish_again(self, message: Envelope, body: bytes) -> bool:
+        """Do what `publish` does, for a message that its client repeats until nobody refuses it.
+
+        The destinations that have lately refused messages are asked first. If one does so again,
+        that is raised, and the others are spared another copy.
+        """
+        destinations, guard = self._core.destinations, self._session.guard
+        routes = self.destinations_of(message)
+        first = [to for to in routes if place_of(to) in destinations.refusing]
+        if not first or len(routes) == 1:
+            return self.publish(message, body)
+        self.send_now()
+        records = [self.prepared(message).record(body)]
+        guard.charge(Usage.PRODUCE, len(records[0]))
+        for to in sorted(first, key=lambda each: -destinations.refusing[place_of(each)]):
+            check_destination(self._core.view, to)
+            if refusals := await destinations.store(to, records, guard.user, self.connection):
+                raise refusals[0]
+        self.published, self._unstored = self.published + 1, self._unstored + 1
+        self._parcel = _Parcel(self.published, [to for to in routes if to not in first], records)
+        self._loop.call_soon(self.send_now)
+        return True
 
     async def publish_together(self, messages: Sequence[tuple[Envelope, bytes]]) -> None:
         """Send a batch under one number. Each queue stores all of its share, or none of it.

@@ -107,7 +107,9 @@ class MqttConnection(Connection[MqttError]):
                     await flow.until_may_publish()
                 may_publish = True
             if kind == PUBLISH:
-                self._publishing.publish(first & 15, bytes(buffer[start:stop]))
+                if rest := self._publishing.publish(first & 15, bytes(buffer[start:stop])):
+                    await rest
+                    may_publish = False
             else:
                 await self._handle(kind, first & 15, bytes(buffer[start:stop]))
                 may_publish = may_publish and kind <= PUBCOMP

@@ -7,7 +7,7 @@ where the client should send the message again, the connection is closed instead
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, field
 from functools import partial
 from typing import Final
@@ -37,6 +37,7 @@ RECEIVE_MAX: Final = 1_024
 ALIASES_MAX: Final = 16
 """The most topic aliases in each direction."""
 _ALIASED_BYTES_MAX: Final = 1_024
+_DUPLICATE: Final = 8
 _TEMPORARY: Final = (Code.SERVER_UNAVAILABLE, Code.SERVER_BUSY, Code.SERVER_SHUTTING_DOWN)
 _SUCCESS: Final = (Code.NO_MATCHING_SUBSCRIBERS, Code.SUCCESS)
 
@@ -76,8 +77,8 @@ class Publishing:
         self._unreleased: dict[int, None] = {}
         """The packet ids of the QoS 2 messages that count against Receive Maximum."""
 
-    def publish(self, flags: int, data: bytes) -> None:
-        """Handle a PUBLISH."""
+    def publish(self, flags: int, data: bytes) -> Awaitable[None] | None:
+        """Handle a PUBLISH. If this returns an awaitable, wait for that before the next packet."""
         is_v5, qos, order = self._answers.version == 5, flags >> 1 & 3, self._order
         topic, packet_id, properties, body = split_publish(flags, data, self._answers.version)
         topic, given = self._resolved(topic, properties) if properties else (topic, {})
@@ -96,7 +97,9 @@ class Publishing:
                 self._shared.envelopes.keep(key, envelope, len(topic) + len(properties))
             if qos == 2:
                 self._publish_once(order.asked, packet_id, envelope, body)
-                return
+                return None
+            if qos and flags & _DUPLICATE:
+                return self._publish_again(order.asked, packet_id, envelope, body)
             code = _SUCCESS[publisher.publish(envelope, body)]
             if qos:
                 self._unconfirmed[publisher.published] = order.asked, packet_id, code
@@ -107,6 +110,18 @@ class Publishing:
             ):
                 raise
             self._refuse(qos, order.asked, packet_id, refusal.with_traceback(None))
+        return None
+
+    async def _publish_again(
+        self, place: int, packet_id: int, envelope: Envelope, body: bytes
+    ) -> None:
+        publisher = self._client.publisher
+        try:
+            code = _SUCCESS[await publisher.publish_again(envelope, body)]
+        except StreamlogError as error:
+            self._refuse(1, place, packet_id, MqttError.of(error))
+        else:
+            self._unconfirmed[publisher.published] = place, packet_id, code
 
     def _resolved(self, topic: bytes, data: bytes) -> tuple[bytes, Properties]:
         """Decode the properties, and apply the topic alias."""

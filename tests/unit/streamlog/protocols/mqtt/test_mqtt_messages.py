@@ -121,3 +121,20 @@ def test_a_bridge_reports_its_state_and_gets_retain_flags_but_no_echo(world, ver
     assert watcher.next().topic == state
     for topic in (f"{state}/more", "$SYS/broker/connection/a/b/state", "$SYS/broker/uptime"):
         assert world.mqtt().ask(publish(topic)).code == 0x87
+
+
+def test_the_attempts_to_repeat_a_refused_message_do_not_fill_its_other_queues(world):
+    amqp = bound(world, **{"x-max-length": 0, "x-overflow": "reject-publish"})
+    amqp.ok("queue.declare", queue="other", durable=True)
+    amqp.ok("queue.bind", queue="other", exchange="amq.topic", routing_key="t")
+    first = publish(version=4)
+    again = bytes([first[0] | 8]) + first[1:]
+    for attempt in (first, again, again, again):
+        assert world.mqtt(version=4).ask(attempt) is None
+    assert amqp.ok("queue.declare", queue="other", passive=True).message_count == 1
+    amqp.ok("queue.delete", queue="q")
+    bound(world)
+    (client := world.mqtt(version=4)).send(again + publish(body=b"next", packet_id=2, version=4))
+    assert [client.next().id, client.next().id] == [1, 2]
+    counts = [amqp.ok("queue.declare", queue=q, passive=True).message_count for q in ("q", "other")]
+    assert counts == [2, 3]

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
@@ -41,6 +41,7 @@ from streamlog.cluster.metadata.records import (
 from streamlog.cluster.metadata.relocation import Relocation
 from streamlog.cluster.metadata.state import MetadataState, NodeCondition, Topic
 from streamlog.cluster.view import ClusterView
+from streamlog.model.access.entries import User
 from streamlog.model.cluster_version import KAFKA
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.settings.live import LiveSettings
@@ -71,6 +72,8 @@ class Operations:
         self._forwarding, self._random = forwarding, random
         self._next_producer_id = self._producer_ids_end = 0
         self._producer_ids_lock = asyncio.Lock()
+        self.before_putting_users: list[Callable[[Sequence[str]], Awaitable[None]]] = []
+        """Each gets the names of the users to create or replace, and may raise StreamlogError."""
 
     # Topics and producers.
 
@@ -289,6 +292,10 @@ class Operations:
         """
         if command.merge_credentials:
             self._check_version("changing single credentials")
+        users = [each.name for each in command.put if isinstance(each, User)]
+        may_be_new = not (command.validate_only or command.only_first)
+        for prepare in self.before_putting_users if users and may_be_new else ():
+            await prepare(users)
         key = self._random.getrandbits(256).to_bytes(32)
         executed = await self._change(
             replace(command, decoy_key=key, request_id=self._request_id())

@@ -20,6 +20,7 @@ from streamlog.messaging.forwarding import Forwarder
 from streamlog.messaging.hosts.fences import Fences
 from streamlog.messaging.hosts.hosts import Hosts, Switchboard
 from streamlog.messaging.hosts.storage import Storage
+from streamlog.messaging.hub.deleted_users import DeletedUsers
 from streamlog.messaging.hub.participant import HubParticipant
 from streamlog.messaging.hub.seat import Seat
 from streamlog.messaging.hub.spill import MailboxLog
@@ -88,6 +89,7 @@ class Core:
         log = MailboxLog(topic, queues.topic_access, Epochs(cluster), clock)
         shared = self.replicas, calls, mirror, self.destinations, clock, ports.worker
         self.seat = Seat(cluster, *shared, space, settings, log)
+        DeletedUsers(self.seat, cluster, self.replicas, calls, mirror)
         own = OwnTransactions(cluster.view, calls, transactions, queues.topic_access, clock)
         self.acknowledgements = Acknowledgements(cluster.view, calls, queues.coordinators, own)
         self.producers, self.end_lost_transactions = Producers(node_id, own), own.end_lost

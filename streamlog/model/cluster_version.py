@@ -73,7 +73,8 @@ QUEUE_RECIPIENTS: Final = 17
 QUEUE_TRANSACTIONS: Final = 18
 MAILBOXES_ON_DISK: Final = 18
 PURPOSES: Final = 18
-NEWEST: Final = 18
+USER_REVIEWS: Final = 19
+NEWEST: Final = 19
 """The newest version that this release supports. New features check
 `MetadataState.cluster_version`.
 """

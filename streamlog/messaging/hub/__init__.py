@@ -5,7 +5,8 @@ changed, and only then tells anybody.
 
 - `client` is the interface for a protocol adapter, and `uplink` connects a node's clients to the hub.
   `inbox` holds one connection's deliveries.
-- `seat` starts the hub on a node, and `leader` runs its rounds. The following modules do no I/O.
+- `seat` starts the hub on a node, `leader` runs its rounds, and `deleted_users` clears up after
+  users. The following modules do no I/O.
 - `sessions` applies the operations of clients, and `rows` defines what is stored.
 - `subscriptions` finds a message's subscribers, and `routes` has the catalog send it to the hub.
 - `mailboxes` holds QoS 1 and 2 messages for subscribers, and `retained` holds retained messages.

@@ -2,10 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
 import logging
-from collections.abc import Collection
-from contextlib import suppress
 from typing import Final
 
 from replication.ports import Clock, Worker
@@ -22,19 +19,15 @@ from streamlog.messaging.hub.spill import MailboxLog
 from streamlog.messaging.hub.subscriptions import Limits
 from streamlog.messaging.outlets import Epochs
 from streamlog.messaging.v1 import hub_pb2 as pb
-from streamlog.messaging.v1.catalog_pb2 import ACTION_DELETE
-from streamlog.messaging.waiting import Changes
-from streamlog.model.access.entries import OIDC
 from streamlog.model.cluster_version import MAILBOXES_ON_DISK
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.log_limit import LogLimit
-from streamlog.model.messaging.entries import Binding, Entry, Queue, VirtualHost, key_of
+from streamlog.model.messaging.entries import Binding, Entry, Queue, VirtualHost
 from streamlog.model.settings.live import LiveSettings
 from streamlog.partitions.leader_calls import LeaderCalls, unavailable
 from streamlog.storage.disk_space import DiskSpace
 
 DECISIONS_MAX: Final = 200_000
-USERS_PAUSE_S: Final = 0.1
 IN_MEMORY_BYTES_MAX: Final = 32 << 20
 """The limit of one mailbox in a cluster that cannot keep its messages on disk yet."""
 
@@ -64,14 +57,8 @@ class Seat:
         self.hub: Hub | None = None
         self._decisions: dict[tuple[str, str, tuple[str, ...], str], bool] = {}
         self._log_limit = LogLimit(lambda: clock.monotonic_ms() / 1_000)
-        self._is_up_to_date = False
-        """Whether the node's metadata has caught up since the node began to lead."""
-        self._orphans: dict[Queue, None] = {}
-        """The queues of deleted users, until they are deleted too."""
-        self._changes = Changes()
         cluster.view.on_policy_changed(self._decisions.clear)
-        cluster.view.on_users_deleted(self._note_deleted)
-        replicas.duties += [self._lead, self._clear_deleted_users, self._delete_orphans]
+        replicas.duties.append(self._lead)
         mirror.watchers.append(self._follow)
         calls.register("TellHub", pb.TellRequest, lambda _, r: self.running().tell(r))
         calls.register("ListenToHub", pb.ListenRequest, lambda _, r: self.running().listen(r))
@@ -96,56 +83,6 @@ class Seat:
         finally:
             if self.hub is hub:
                 self.hub = None
-
-    async def _clear_deleted_users(self, _: CatalogReplica) -> None:
-        """Keep a later user of the same name from getting a deleted user's messages.
-
-        `_note_deleted` catches each deletion as it happens. The review here finds those that
-        happened while no hub was running.
-        """
-        view, reviewed = self._view, None
-        try:
-            while True:
-                while view.policy is reviewed:
-                    await view.changed()
-                with suppress(StreamlogError):
-                    policy = view.policy
-                    await self._review_users(self.running())
-                    reviewed = policy
-                await asyncio.sleep(USERS_PAUSE_S)
-        finally:
-            self._is_up_to_date = False
-
-    async def _review_users(self, hub: Hub) -> None:
-        owners = {*hub.state.shares.holdings(), *(each.owner for each in self._owned_queues())}
-        unknown = owners - self._view.policy.users.keys()
-        gone = sorted(each for each in unknown if each and not each.startswith(OIDC))
-        if gone or not self._is_up_to_date:
-            await self._cluster.operations.current_metadata()  # They may be new users.
-            self._is_up_to_date = True
-            self._note_deleted([each for each in gone if each not in self._view.policy.users])
-
-    def _note_deleted(self, users: Collection[str]) -> None:
-        # A node that is catching up sees old deletions, after which the users may have returned.
-        if users and self._is_up_to_date and self.hub:
-            names, holders = {*users}, self.hub.state.shares.holdings()
-            self.hub.deleted_users |= {each: None for each in users if each in holders}
-            self._orphans |= {each: None for each in self._owned_queues() if each.owner in names}
-            self._changes.notify()
-
-    def _owned_queues(self) -> list[Queue]:
-        return [each for each in self.topology.queues.values() if each.ends_with_owner]
-
-    async def _delete_orphans(self, _: CatalogReplica) -> None:
-        while True:
-            await self._changes.until(lambda: self._orphans)
-            known = self.topology.entries.get(key_of(queue := next(iter(self._orphans))))
-            try:
-                if isinstance(known, Queue) and known.queue_id == queue.queue_id:
-                    await self._mirror.execute(ACTION_DELETE, queue)
-                del self._orphans[queue]
-            except StreamlogError:
-                await asyncio.sleep(USERS_PAUSE_S)
 
     def _follow(self, old: Entry | None, new: Entry | None) -> None:
         if self.hub and self.hub.state.audiences and isinstance(old, VirtualHost) and new is None:

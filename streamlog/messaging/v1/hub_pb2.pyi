@@ -185,3 +185,7 @@ class Notice(_message.Message):
     token: int
     error: _error_pb2.Error
     def __init__(self, connection: _Optional[int] = ..., message: _Optional[int] = ..., copy: _Optional[int] = ..., qos: _Optional[int] = ..., packet_id: _Optional[int] = ..., retain: bool = ..., is_repeated: bool = ..., identifiers: _Optional[_Iterable[int]] = ..., token: _Optional[int] = ..., error: _Optional[_Union[_error_pb2.Error, _Mapping]] = ...) -> None: ...
+
+class ReviewUsersRequest(_message.Message):
+    __slots__ = ()
+    def __init__(self) -> None: ...

@@ -5,6 +5,7 @@ import weakref
 import pytest
 
 from replication.multiraft.settings import ReplicationSettings
+from replication.ports import CallFailed
 from streamlog.messaging.catalog.state import CatalogMachine
 from streamlog.messaging.hub import inbox, leader, mailboxes
 from streamlog.messaging.hub.rows import Sender
@@ -238,6 +239,21 @@ def test_a_user_who_is_recreated_at_once_inherits_nothing(world):
     assert not Device(world, user="u").client.is_resumed
     world.run(1)
     assert (hub_state(world).shares.holdings(), len(queues)) == ({"u": 1}, 0)
+
+
+def test_a_user_who_was_deleted_while_no_hub_ran_is_recreated_only_after_its_return(world):
+    world.user("u", "READ mqtt_topic a", "WRITE mqtt_topic a", "CREATE topic mq.default.amq.user.*")
+    Device(world, user="u").drop()
+    subscribe_durably(world.connect(user="u"))
+    core = world.parts(1).messaging.core
+    hub, core.seat.hub = core.seat.hub, None
+    world.alter(remove=[User("u", ())])
+    world.alter(User("admin", ()), replace_users=True)
+    with pytest.raises(CallFailed, match="only while __messaging has a leader"):
+        world.alter(User("u", ()))
+    world.scheduler.call_later(1, lambda: setattr(core.seat, "hub", hub))
+    world.alter(User("u", ()))
+    assert (hub.state.shares.holdings(), core.mirror.topology.queues) == ({}, {})
 
 
 def test_a_commit_that_keeps_failing_is_logged(world, monkeypatch, caplog):

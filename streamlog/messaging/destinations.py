@@ -79,7 +79,7 @@ class Destinations:
         self._storage, self._wires, self._clock, self._random = storage, wires, clock, random
         self.ids, self._uplink, self._relay = count(1), uplink, relay
         sending = Sending(tasks, ByteBudget(SENDING_BYTES_MAX), Starter(tasks))
-        self._node = Surroundings(sending, Epochs(cluster), self.ids, self._connect)
+        self._node = Surroundings(cluster.view, sending, Epochs(cluster), self.ids, self._connect)
         self._links: dict[tuple[str, str, int], Link] = {}
         self._others: dict[tuple[str, str, str], Outlet[Any]] = {}
         self._stream_epochs = Epochs(cluster)

@@ -13,10 +13,12 @@ from collections.abc import Awaitable, Callable, Container, Iterator, Sequence
 from functools import partial
 from typing import Any, Final, Literal, NamedTuple, Protocol
 
+from streamlog.cluster.view import ClusterView
 from streamlog.messaging.outlets import Epochs, Outlet, Refusals, Sending, Stamp
 from streamlog.messaging.v1 import links_pb2 as pb
 from streamlog.messaging.waiting import OPERATION_S, Changes, is_temporary, retrying
 from streamlog.messaging.wires import Wire
+from streamlog.model.cluster_version import COUNTED_REPEATS
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.arguments import queue_options
 from streamlog.model.messaging.entries import Queue
@@ -47,6 +49,7 @@ class Subscriber(Protocol):
 class Surroundings(NamedTuple):
     """The services that a node gives its links."""
 
+    view: ClusterView
     sending: Sending
     epochs: Epochs
     ids: Iterator[int]
@@ -129,8 +132,13 @@ class Link(Outlet[bytes]):
             raise from_proto(response.refusal)
         return max(response.length, sequence + len(records))
 
+    @property
+    def _keeps_epoch(self) -> bool:
+        """Whether the host can tell how much of a repeated batch it has stored before."""
+        return self.options.overflow == "drop-head" or self._node.view.has_version(COUNTED_REPEATS)
+
     async def store_once(self, records: list[bytes], stamp: Stamp) -> Refusals:
-        if self.options.overflow != "drop-head":
+        if not self._keeps_epoch:
             return await super().store_once(records, stamp)
         self._callers += 1
         try:
@@ -144,13 +152,13 @@ class Link(Outlet[bytes]):
         request = pb.CarryRequest(publish={"records": records})
         batch = request.publish
         batch.producer_id, batch.epoch = stamp[:2]
-        if self.options.overflow != "drop-head":
+        if (may_refuse := self.options.overflow != "drop-head") and not batch.epoch:
             batch.joined.extend(self._joined)
 
         async def attempt() -> pb.CarryResponse:
-            # A queue that refuses messages may take another part of a repeated batch. It must
-            # store that part, even if some of its messages are then doubled.
-            if not batch.epoch or self.options.overflow != "drop-head":
+            if batch.epoch and self._keeps_epoch:
+                batch.may_be_repeated = may_refuse
+            else:
                 batch.producer_id, batch.epoch = await self._node.epochs.next()
             return await self._attempt(request)
 

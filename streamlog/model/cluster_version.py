@@ -74,6 +74,7 @@ QUEUE_TRANSACTIONS: Final = 18
 MAILBOXES_ON_DISK: Final = 18
 PURPOSES: Final = 18
 USER_REVIEWS: Final = 19
+COUNTED_REPEATS: Final = 19
 NEWEST: Final = 19
 """The newest version that this release supports. New features check
 `MetadataState.cluster_version`.

@@ -390,6 +390,8 @@ class TopicAccess:
             budget.give(READ_BYTES)
 
     async def _serve_append(self, partition: Partition, request: AppendRequest) -> AppendResponse:
+        if not request.records.records:
+            return await _stored_before(partition, request)
         if (sequence := request.sequence if request.transactional_id else None) is not None:
             await self.admit(partition, request)
         try:
@@ -399,15 +401,32 @@ class TopicAccess:
         except StreamlogError as error:
             if error.reason not in _STORED_BEFORE or sequence is not None:
                 raise
-        response = AppendResponse(start=partition.start, end=partition.readable_end)
-        producer = partition.log.segment_log.state.producer(request.producer_id)
-        if producer is not None and producer.epoch == request.epoch:
-            stored = producer.batches[-1]
-            response.base_offset, response.timestamp_ms = (
-                stored.base_offset,
-                stored.max_timestamp_ms,
-            )
-        return response
+            is_other_part = error.reason is Reason.DUPLICATE_SEQUENCE
+            if is_other_part and not _last_batch(partition, request).record_count:
+                raise unavailable("the size of the earlier batch is no longer known") from None
+        return _last_batch(partition, request)
+
+
+def _last_batch(partition: Partition, request: AppendRequest) -> AppendResponse:
+    response = AppendResponse(start=partition.start, end=partition.readable_end)
+    producer = partition.log.segment_log.state.producer(request.producer_id)
+    if producer is not None and producer.epoch == request.epoch:
+        stored = producer.batches[-1]
+        response.base_offset, response.timestamp_ms = stored.base_offset, stored.max_timestamp_ms
+        response.record_count = stored.last_offset + 1 - stored.base_offset
+    return response
+
+
+async def _stored_before(partition: Partition, request: AppendRequest) -> AppendResponse:
+    """Describe the batch of an epoch once that is committed, or confirm that there is none."""
+    partition.proposer.flush_producer(request.producer_id)
+    if not partition.log.segment_log.state.exact:
+        raise unavailable("the partition's leader is still finding its producers")
+    response = _last_batch(partition, request)
+    if committed := partition.when_reached(partition.log.end.end):
+        await committed
+    response.end = await partition.last_offset()
+    return response
 
 
 _NO_RECORDS: Final[Sequence[Record]] = ()

@@ -10,6 +10,7 @@ from math import inf
 from jepsen_like.sim.messaging.evidence import (
     DELAYED,
     DIRECT,
+    FORWARDED,
     PERMANENT,
     TO_LOG,
     Change,
@@ -39,13 +40,13 @@ def violations(evidence: Evidence) -> Iterator[str]:
     """Run the checks that hold at any moment."""
     yield from _misrouted(evidence)
     for queue, message in evidence.stored_twice:
-        if queue not in evidence.may_double:
+        if queue != FORWARDED:
             yield f"doubled: {queue} has stored message {message} twice"
     for message, count in Counter(evidence.logged).items():
         if count > 1:
             yield f"doubled: the topic has message {message} {count} times"
     yield from _reordered(evidence, [(TO_LOG, each) for each in evidence.logged])
-    single = [each for each in evidence.deliveries if each.queue not in evidence.may_double]
+    single = [each for each in evidence.deliveries if each.queue != FORWARDED]
     firsts = [each for each in single if each.sent == evidence.first_sent[each.queue, each.message]]
     yield from _reordered(evidence, [(each.consumer, each.message) for each in firsts])
     copies: dict[tuple[str, int], list[Delivery]] = {}

@@ -155,8 +155,6 @@ class Connection:
         """Declare a queue and bind it. One with this connection's name is exclusive."""
         self._note(f"declares {name}")
         arguments = self._load.special if name in (seen.SPECIAL, self.name) else {}
-        if "x-overflow" in arguments:
-            self._evidence.may_double.append(name)
         await self.session.declare_queue(
             name,
             durable=name != seen.TRANSIENT,

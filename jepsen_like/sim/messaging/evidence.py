@@ -110,8 +110,6 @@ class Evidence(Copies):
     deliveries: list[Delivery] = field(default_factory=list)
     logged: list[int] = field(default_factory=list)
     """The messages in LOG, in order."""
-    may_double: list[str] = field(default_factory=lambda: [FORWARDED])
-    """The queues that may store a message more than once."""
 
 
 @contextmanager

@@ -101,7 +101,7 @@ class Backlog:
                     self._ready_bytes, self._counted = await self.store.ready_bytes(), ready
 
     async def publish(self, batch: pb.Publish) -> pb.CarryResponse:
-        """Store as many of the first records as the limits allow."""
+        """Store as many of the first records as the limits allow, or allowed at an earlier attempt."""
         records, now_ms = list(map(Record.FromString, batch.records)), self._clock.wall_ms()
         for each in records:
             each.timestamp_delta_ms = now_ms
@@ -120,8 +120,8 @@ class Backlog:
                 count = 0
             while count in joined:
                 count -= 1
-            if count:
-                await self.store.append(records[:count], batch)
+            if count or batch.may_be_repeated:
+                count = await self.store.append(records[:count], batch)
                 self._ready_bytes += sum([len(each.value) for each in records[:count]])
                 self._counted += count
         if count == len(records):

@@ -97,7 +97,7 @@ class LogStore(Store):
         is_deleted = self._own is not None and not self._topic_access.view.topic_by_id(self._own[0])
         return self._worker.commits.has_ended or is_deleted or self._queue.topics != self.topics
 
-    async def append(self, records: Sequence[Record], batch: Publish) -> None:
+    async def append(self, records: Sequence[Record], batch: Publish) -> int:
         assert self._own is not None  # No message is routed to any other queue.
         request = AppendRequest(
             producer_id=batch.producer_id, epoch=batch.epoch, records={"records": records}
@@ -106,11 +106,11 @@ class LogStore(Store):
             request.transactional_id, request.sequence = batch.transactional_id, batch.sequence
             self._transactions_seen += 1
         try:
-            self._worker.appended(
-                self._own, (await self._topic_access.send(self._own, request)).end
-            )
+            stored = await self._topic_access.send(self._own, request)
         finally:
             self._transactions_seen += bool(batch.transactional_id)
+        self._worker.appended(self._own, stored.end)
+        return (not batch.transactional_id and stored.record_count) or len(records)
 
     async def is_decided(self) -> bool:
         if self._own is None or not (seen := self._transactions_seen):

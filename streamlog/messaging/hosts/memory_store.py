@@ -45,7 +45,8 @@ class MemoryStore(Store):
         self._max_priority, self._memory, self._owner = max_priority, memory, owner
         self._ready: SortedList[_Message] = SortedList()
         self._taken: dict[int, _Message] = {}
-        self._epochs: dict[int, int] = {}
+        self._batches: dict[int, tuple[int, int]] = {}
+        """The epoch and the number of records of each producer's last batch."""
         self._last_id = self.size_bytes = 0
 
     @property
@@ -57,10 +58,11 @@ class MemoryStore(Store):
     def ready(self) -> int:
         return len(self._ready)
 
-    async def append(self, records: Sequence[Record], batch: Publish) -> None:
+    async def append(self, records: Sequence[Record], batch: Publish) -> int:
         producer_id, epoch = batch.producer_id, batch.epoch
-        if epoch <= self._epochs.get(producer_id, 0):
-            return
+        last_epoch, count = self._batches.get(producer_id, (0, 0))
+        if epoch <= last_epoch or not records:
+            return count if epoch == last_epoch else len(records)
         encoded = [each.SerializeToString() for each in records]
         size = sum(map(len, encoded)) + OVERHEAD_BYTES * len(encoded)
         if self.size_bytes + size > QUEUE_BYTES_MAX or not self._memory.fits(self._owner, size):
@@ -70,14 +72,15 @@ class MemoryStore(Store):
                 f" hold {NODE_BYTES_MAX >> 20} MiB together",
             )
         self._count(size)
-        self._epochs.pop(producer_id, None)
-        self._epochs[producer_id] = epoch
-        if len(self._epochs) > PRODUCERS_MAX:
-            del self._epochs[next(iter(self._epochs))]
+        self._batches.pop(producer_id, None)
+        self._batches[producer_id] = epoch, len(records)
+        if len(self._batches) > PRODUCERS_MAX:
+            del self._batches[next(iter(self._batches))]
         for record, data in zip(records, encoded, strict=True):
             priority = self._max_priority and Envelope.of(record).properties.get("priority", 0)
             self._last_id += 1
             self._ready.add(_Message(-min(priority, self._max_priority), self._last_id, data))
+        return len(records)
 
     async def take(self, count: int) -> list[Taken]:
         taken = []

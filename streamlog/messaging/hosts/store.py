@@ -66,9 +66,10 @@ class Store:
         """Whether the host must open another store."""
         return False
 
-    async def append(self, records: Sequence[Record], batch: Publish) -> None:
-        """Store records of a batch, unless its producer has stored it or one of a later epoch.
+    async def append(self, records: Sequence[Record], batch: Publish) -> int:
+        """Store the first records of a batch, and return their number. There may be none.
 
+        If an earlier attempt has stored some, this stores nothing, and returns how many those were.
         Each record's `timestamp_delta_ms` is its time of arrival.
         """
         raise NotImplementedError

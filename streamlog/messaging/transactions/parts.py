@@ -65,7 +65,7 @@ class QueuePart(Part):
 
     @property
     def is_one_step(self) -> bool:
-        # A queue that may refuse messages would store a repeated batch twice.
+        # Before cluster version 19, a queue that may refuse would store a repeated batch twice.
         return len(batches_of(self.records)) == 1 and not self.may_refuse
 
     async def store_alone(self) -> None:

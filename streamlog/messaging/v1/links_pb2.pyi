@@ -80,20 +80,22 @@ class Attach(_message.Message):
     def __init__(self, vhost: _Optional[str] = ..., queue: _Optional[str] = ..., queue_id: _Optional[int] = ..., member: _Optional[int] = ..., consumers: _Optional[_Iterable[_Union[Consumer, _Mapping]]] = ..., held: _Optional[_Iterable[bytes]] = ...) -> None: ...
 
 class Publish(_message.Message):
-    __slots__ = ("producer_id", "epoch", "records", "joined", "transactional_id", "sequence")
+    __slots__ = ("producer_id", "epoch", "records", "joined", "transactional_id", "sequence", "may_be_repeated")
     PRODUCER_ID_FIELD_NUMBER: _ClassVar[int]
     EPOCH_FIELD_NUMBER: _ClassVar[int]
     RECORDS_FIELD_NUMBER: _ClassVar[int]
     JOINED_FIELD_NUMBER: _ClassVar[int]
     TRANSACTIONAL_ID_FIELD_NUMBER: _ClassVar[int]
     SEQUENCE_FIELD_NUMBER: _ClassVar[int]
+    MAY_BE_REPEATED_FIELD_NUMBER: _ClassVar[int]
     producer_id: int
     epoch: int
     records: _containers.RepeatedScalarFieldContainer[bytes]
     joined: _containers.RepeatedScalarFieldContainer[int]
     transactional_id: str
     sequence: int
-    def __init__(self, producer_id: _Optional[int] = ..., epoch: _Optional[int] = ..., records: _Optional[_Iterable[bytes]] = ..., joined: _Optional[_Iterable[int]] = ..., transactional_id: _Optional[str] = ..., sequence: _Optional[int] = ...) -> None: ...
+    may_be_repeated: bool
+    def __init__(self, producer_id: _Optional[int] = ..., epoch: _Optional[int] = ..., records: _Optional[_Iterable[bytes]] = ..., joined: _Optional[_Iterable[int]] = ..., transactional_id: _Optional[str] = ..., sequence: _Optional[int] = ..., may_be_repeated: bool = ...) -> None: ...
 
 class Consumer(_message.Message):
     __slots__ = ("id", "priority", "exclusive", "has_positions", "was_active", "keeps_groups", "buckets", "session_token")

@@ -131,16 +131,18 @@ class AppendRequest(_message.Message):
     def __init__(self, producer_id: _Optional[int] = ..., epoch: _Optional[int] = ..., records: _Optional[_Union[_record_pb2.RecordSet, _Mapping]] = ..., transactional_id: _Optional[str] = ..., sequence: _Optional[int] = ...) -> None: ...
 
 class AppendResponse(_message.Message):
-    __slots__ = ("end", "start", "base_offset", "timestamp_ms")
+    __slots__ = ("end", "start", "base_offset", "timestamp_ms", "record_count")
     END_FIELD_NUMBER: _ClassVar[int]
     START_FIELD_NUMBER: _ClassVar[int]
     BASE_OFFSET_FIELD_NUMBER: _ClassVar[int]
     TIMESTAMP_MS_FIELD_NUMBER: _ClassVar[int]
+    RECORD_COUNT_FIELD_NUMBER: _ClassVar[int]
     end: int
     start: int
     base_offset: int
     timestamp_ms: int
-    def __init__(self, end: _Optional[int] = ..., start: _Optional[int] = ..., base_offset: _Optional[int] = ..., timestamp_ms: _Optional[int] = ...) -> None: ...
+    record_count: int
+    def __init__(self, end: _Optional[int] = ..., start: _Optional[int] = ..., base_offset: _Optional[int] = ..., timestamp_ms: _Optional[int] = ..., record_count: _Optional[int] = ...) -> None: ...
 
 class TrimRequest(_message.Message):
     __slots__ = ("before",)

@@ -4,6 +4,8 @@ import asyncio
 
 import pytest
 
+from streamlog.messaging.hosts.backlog import Backlog
+from streamlog.partitions.leader_calls import unavailable
 from streamlog.queues.inheritance import Inheritance
 from tests.support.simulated.messaging_world import bodies, numbered
 
@@ -115,3 +117,20 @@ def test_a_copy_that_waits_for_the_channels_prefetch_ends_with_its_acknowledgeme
     far.flush()
     near.publish(b"next")
     assert bodies(far.take()) == [b"next"]
+
+
+@pytest.mark.parametrize("transient", [False, True])
+@pytest.mark.parametrize("room", [0, 1, 3], ids="room-{}".format)
+def test_a_repeated_batch_gets_the_answer_of_its_first_attempt(
+    world, client, monkeypatch, transient, room
+):
+    async def lose_first_answer(self, batch, publish=Backlog.publish):
+        monkeypatch.undo()
+        await publish(self, batch)
+        self._length_max += room  # The repetition could store another part than the first did.
+        raise unavailable("the answer was lost")
+
+    client.queue(transient=transient, max_length=2, overflow="reject-publish")
+    monkeypatch.setattr(Backlog, "publish", lose_first_answer)
+    assert client.publish(b"a", b"b", b"c") == ["OK", "OK", "QUEUE_FULL"]
+    assert client.drain() == [b"a", b"b"]

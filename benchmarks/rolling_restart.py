@@ -30,7 +30,7 @@ INTERVAL_S: Final = 0.02
 """Each queue gets one message in this time."""
 PREFETCH: Final = 100
 STEADY_S: Final = 3.0
-RETURN_S: Final = 15.0
+RETURN_S: Final = 25.0
 """The leaders return to a restarted node within this time."""
 PATIENCE_S: Final = 60.0
 

@@ -15,10 +15,10 @@ from replication.errors import ReplicationError
 from replication.group import ReplicatedGroup
 from replication.ports import ANONYMOUS, Call
 from streamlog.access.authenticator import Identity
-from streamlog.client import Client, TopicExists
+from streamlog.client import Client, ClientError, TopicExists
 from streamlog.messaging.session import Session
 from streamlog.model.access.rules import Rule
-from streamlog.model.errors import StreamlogError
+from streamlog.model.errors import Reason, StreamlogError
 from streamlog.node.parts import NodeParts
 
 USER: Final = "messenger"
@@ -57,10 +57,16 @@ class Stage:
         """Start a task that creates the topic."""
 
         async def create() -> None:
-            with suppress(TopicExists):
-                await self._client.admin().create_topic(
-                    seen.LOG, partitions=1, replication_factor=self.options.replication_factor
-                )
+            admin, factor = self._client.admin(), self.options.replication_factor
+            while True:
+                try:
+                    with suppress(TopicExists):
+                        await admin.create_topic(seen.LOG, partitions=1, replication_factor=factor)
+                    return
+                except ClientError as error:  # Nodes that have just registered may not seem alive.
+                    if error.reason != Reason.INVALID_REPLICATION_FACTOR.name:
+                        raise
+                await asyncio.sleep(0.1)
 
         return self.process.loop.create_task(create())
 

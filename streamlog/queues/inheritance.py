@@ -23,6 +23,8 @@ RETRY_S: Final = 0.25
 LOOK_S: Final = 1.0
 DRIFT: Final = 1.1
 """The factor by which the former coordinator's clock may be slower than this one."""
+_NEVER_REPORTS: Final = (1 << 64) - 1
+"""This stands for a worker that has not reported in time. No stream is expected to have this id."""
 
 
 class Inheritance:
@@ -54,6 +56,9 @@ class Inheritance:
 
     def give_up_on(self, consumer_id: int) -> None:
         """Stop waiting for a worker that will claim nothing more, but may have seen more."""
+        if consumer_id in self._reservation.unreported:
+            # A later coordinator's worker has the same id, and its report must not erase the doubt.
+            self._reservation.unreported[_NEVER_REPORTS] = None
         self._awaited.pop(consumer_id, None)
         if not self._awaited:
             self._all_reported.notify()

@@ -27,6 +27,29 @@ def test_a_message_whose_lease_was_never_committed_returns_as_redelivered(world,
     assert again[0].redelivered
 
 
+def test_an_early_lease_keeps_its_mark_through_a_second_failover(world, client, monkeypatch):
+    client.queue()
+    client.consume()
+    client.publish(b"makes the queue busy")
+    client.settle(client.take())
+    client.flush()
+    client.send(b"leased early")
+    world.scheduler.run(world.scheduler.now + 5, lambda: bool(client.received))
+    world.kill(1)
+    with monkeypatch.context() as patch:
+        patch.setattr(Inheritance, "run", lambda _: asyncio.sleep(100))  # The topic has no leader.
+        patch.setattr("streamlog.queues.intake.Intake._read", lambda *_: asyncio.sleep(100))
+        world.cluster.start(world.node(1))
+        world.run(8)
+        (queue,) = world.parts(1).queues.coordinators.running()
+        world.on(1, queue.workers.commits.wait)
+        world.kill(1)
+    world.cluster.start(world.node(1))
+    world.run(3)
+    (client := world.connect()).consume()
+    assert [(each.body, each.redelivered) for each in client.take(15)] == [(b"leased early", True)]
+
+
 def break_connections(world):
     for connection in list(world.fabric.connections.values()):
         connection.break_side(False, "connection reset")

@@ -11,10 +11,9 @@ import argparse
 import asyncio
 import time
 from collections.abc import Awaitable, Callable
-from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import Final
 
+from benchmarks.local_nodes import local_nodes
 from benchmarks.processes import cpu_seconds, resident_mb, run_and_exit
 from streamlog.client import Admin, CallPolicy, Producer
 from streamlog.tools.concurrency import for_each
@@ -72,17 +71,12 @@ async def _steps(cluster: LocalCluster, admin: Admin, producer: Producer, count:
 
 async def main(count: int) -> int:
     """Run all steps on a new cluster, and return the exit code."""
-    with TemporaryDirectory() as directory:
-        cluster = LocalCluster(Path(directory), 3)
-        try:
-            await cluster.start()
-            async with (
-                Admin(cluster.bootstrap, policy=POLICY) as admin,
-                Producer(cluster.bootstrap) as producer,
-            ):
-                await _steps(cluster, admin, producer, count)
-        finally:
-            cluster.kill_all()
+    async with (
+        local_nodes(3) as cluster,
+        Admin(cluster.bootstrap, policy=POLICY) as admin,
+        Producer(cluster.bootstrap) as producer,
+    ):
+        await _steps(cluster, admin, producer, count)
     return 0
 
 

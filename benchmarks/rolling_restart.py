@@ -15,13 +15,12 @@ import time
 from collections.abc import Awaitable, Callable
 from contextlib import closing
 from functools import partial
-from pathlib import Path
-from tempfile import TemporaryDirectory
 from threading import Event
 from typing import Any, Final
 
 import pika
 
+from benchmarks.local_nodes import local_nodes
 from benchmarks.processes import run_and_exit
 from streamlog.tools.local_cluster import LocalCluster
 
@@ -108,14 +107,9 @@ async def _restart(cluster: LocalCluster, node: int, queues: int) -> None:
 
 async def main(queues: int) -> int:
     """Restart each node of a new cluster, and return the exit code."""
-    with TemporaryDirectory() as directory:
-        cluster = LocalCluster(Path(directory), NODES, amqp=True)
-        try:
-            await cluster.start()
-            for node in range(1, NODES + 1):
-                await _restart(cluster, node, queues)
-        finally:
-            cluster.kill_all()
+    async with local_nodes(NODES, amqp=True) as cluster:
+        for node in range(1, NODES + 1):
+            await _restart(cluster, node, queues)
     return 0
 
 

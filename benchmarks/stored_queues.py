@@ -12,13 +12,12 @@ import argparse
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
 from itertools import cycle, islice
-from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import Any, Final
 from urllib.parse import urlsplit
 
 from pamqp import body, commands, frame, header
 
+from benchmarks.local_nodes import local_nodes
 from benchmarks.many_queues import CALLS_AT_ONCE, IDLE_S, SAMPLE, measure
 from benchmarks.processes import run_and_exit
 from streamlog.tools.local_cluster import LocalCluster
@@ -107,13 +106,8 @@ async def _steps(cluster: LocalCluster, count: int, used: int) -> None:
 
 async def main(count: int, used: int) -> int:
     """Run all steps on a new cluster, and return the exit code."""
-    with TemporaryDirectory() as directory:
-        cluster = LocalCluster(Path(directory), 3, amqp=True)
-        try:
-            await cluster.start()
-            await _steps(cluster, count, used)
-        finally:
-            cluster.kill_all()
+    async with local_nodes(3, amqp=True) as cluster:
+        await _steps(cluster, count, used)
     return 0
 
 

@@ -1,0 +1,22 @@
+"""This module gives a benchmark real nodes in a temporary directory."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+from streamlog.tools.local_cluster import LocalCluster
+
+
+@asynccontextmanager
+async def local_nodes(count: int, *, amqp: bool = False) -> AsyncIterator[LocalCluster]:
+    """Start a new cluster. At the end, kill its nodes and delete their files."""
+    with TemporaryDirectory() as directory:
+        cluster = LocalCluster(Path(directory), count, amqp=amqp)
+        try:
+            await cluster.start()
+            yield cluster
+        finally:
+            cluster.kill_all()

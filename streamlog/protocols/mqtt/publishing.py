@@ -22,6 +22,7 @@ from streamlog.protocols.mqtt.answers import Answers, InOrder
 from streamlog.protocols.mqtt.errors import Code, MqttError, violation
 from streamlog.protocols.mqtt.messages import envelope_of
 from streamlog.protocols.mqtt.packets import (
+    DUP,
     PUBACK,
     PUBCOMP,
     PUBLISH,
@@ -37,7 +38,6 @@ RECEIVE_MAX: Final = 1_024
 ALIASES_MAX: Final = 16
 """The most topic aliases in each direction."""
 _ALIASED_BYTES_MAX: Final = 1_024
-_DUPLICATE: Final = 8
 _TEMPORARY: Final = (Code.SERVER_UNAVAILABLE, Code.SERVER_BUSY, Code.SERVER_SHUTTING_DOWN)
 _SUCCESS: Final = (Code.NO_MATCHING_SUBSCRIBERS, Code.SUCCESS)
 
@@ -98,7 +98,7 @@ class Publishing:
             if qos == 2:
                 self._publish_once(order.asked, packet_id, envelope, body)
                 return None
-            if qos and flags & _DUPLICATE:
+            if qos and flags & DUP:
                 return self._publish_again(order.asked, packet_id, envelope, body)
             code = _SUCCESS[publisher.publish(envelope, body)]
             if qos:

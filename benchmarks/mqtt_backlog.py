@@ -16,15 +16,13 @@ import time
 from collections import deque
 from collections.abc import Iterator
 from contextlib import contextmanager
-from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import Final
 
 from paho.mqtt.client import Client, MQTTMessageInfo
 from paho.mqtt.enums import CallbackAPIVersion
 
+from benchmarks.local_nodes import local_nodes
 from benchmarks.processes import peak_watch, run_and_exit
-from streamlog.tools.local_cluster import LocalCluster
 
 WINDOW: Final = 200
 PATIENCE_S: Final = 60.0
@@ -73,19 +71,14 @@ def _receive(address: str, count: int, _size_bytes: int) -> None:
 async def main(megabytes: int, size_bytes: int) -> int:
     """Run both steps on a new cluster, and return the exit code."""
     count = megabytes * 1_000_000 // size_bytes
-    with TemporaryDirectory() as directory:
-        cluster = LocalCluster(Path(directory), 3, protocols=["mqtt"])
-        try:
-            await cluster.start()
-            watches = [peak_watch(each) for each in cluster.pids()]
-            for name, step in (("published", _publish), ("received", _receive)):
-                began_s = time.monotonic()
-                await asyncio.to_thread(step, cluster.listeners["mqtt"][1], count, size_bytes)
-                rate = count / (time.monotonic() - began_s)
-                growth = ", ".join(f"{each():.0f}" for each in watches)
-                print(f"{name} {rate:,.0f} messages/s; memory grew by {growth} MB", flush=True)
-        finally:
-            cluster.kill_all()
+    async with local_nodes(3, protocols=["mqtt"]) as cluster:
+        watches = [peak_watch(each) for each in cluster.pids()]
+        for name, step in (("published", _publish), ("received", _receive)):
+            began_s = time.monotonic()
+            await asyncio.to_thread(step, cluster.listeners["mqtt"][1], count, size_bytes)
+            rate = count / (time.monotonic() - began_s)
+            growth = ", ".join(f"{each():.0f}" for each in watches)
+            print(f"{name} {rate:,.0f} messages/s; memory grew by {growth} MB", flush=True)
     return 0
 
 

@@ -70,9 +70,9 @@ class Device(asyncio.Protocol):
         if answer != expected:
             raise RuntimeError(f"the server answered {answer!r} instead of {expected!r}")
 
-    def sender(self, topic: str, qos: int) -> Callable[[int], None]:
+    def sender(self, topic: str, qos: int, *, retain: bool = False) -> Callable[[int], None]:
         """Return a function that publishes a number of messages."""
-        whole = _packet(PUBLISH | qos << 1, _string(topic) + IDS[0] * bool(qos) + BODY)
+        whole = _packet(PUBLISH | qos << 1 | retain, _string(topic) + IDS[0] * bool(qos) + BODY)
         head = whole[: -len(BODY) - 2]
 
         def send(count: int) -> None:
@@ -116,9 +116,11 @@ class Device(asyncio.Protocol):
 class Flow:
     """A flow keeps `window` messages under way. They must be confirmed, and reach any reader."""
 
-    def __init__(self, writer: Device, reader: Device | None, topic: str, qos: int) -> None:
+    def __init__(
+        self, writer: Device, reader: Device | None, topic: str, qos: int, *, retain: bool = False
+    ) -> None:
         self.writer, self.reader, self.window, self.done = writer, reader, 0, 0
-        self.send, self._qos = writer.sender(topic, qos), qos
+        self.send, self._qos = writer.sender(topic, qos, retain=retain), qos
         writer.on_progress = (reader or writer).on_progress = self.fill
 
     def fill(self) -> None:
@@ -133,7 +135,9 @@ async def _until(condition: Callable[[], bool]) -> None:
         await asyncio.sleep(0.02)
 
 
-async def _rate(flows: Sequence[Flow], window: int, seconds: float, pids: Sequence[int]) -> Figures:
+async def rate_of(
+    flows: Sequence[Flow], window: int, seconds: float, pids: Sequence[int]
+) -> Figures:
     """Time the flows after a warm-up, and then wait for every message that was sent."""
     for flow in flows:
         flow.window = window
@@ -148,7 +152,7 @@ async def _rate(flows: Sequence[Flow], window: int, seconds: float, pids: Sequen
     return figures | {"records": sum(flow.done for flow in flows)}
 
 
-async def _pair(addresses: Sequence[str], number: int, qos: int) -> tuple[Device, Device, str]:
+async def new_pair(addresses: Sequence[str], number: int, qos: int) -> tuple[Device, Device, str]:
     """Connect a publisher, and its subscriber to the next node."""
     first, second = islice(cycle(addresses), number, number + 2)
     writer, reader, topic = (
@@ -167,20 +171,20 @@ async def ingest(
         Flow(await Device.connect(address), None, f"sensors/{number}", 1)
         for number, address in enumerate(islice(cycle(addresses), devices))
     ]
-    return await _rate(flows, 1, seconds, pids)
+    return await rate_of(flows, 1, seconds, pids)
 
 
 async def relay(
     addresses: Sequence[str], qos: int, pairs: int, window: int, seconds: float, pids: Sequence[int]
 ) -> Figures:
     """Send messages from each publisher to its own subscriber, as fast as they arrive."""
-    flows = [Flow(*await _pair(addresses, number, qos), qos) for number in range(pairs)]
-    return await _rate(flows, window, seconds, pids)
+    flows = [Flow(*await new_pair(addresses, number, qos), qos) for number in range(pairs)]
+    return await rate_of(flows, window, seconds, pids)
 
 
 async def latency(addresses: Sequence[str], qos: int, pause_s: float, seconds: float) -> Figures:
     """Time one message at a time until its PUBLISH arrives, starting from each node in turn."""
-    pairs = cycle([await _pair(addresses, number, qos) for number in range(len(addresses))])
+    pairs = cycle([await new_pair(addresses, number, qos) for number in range(len(addresses))])
     progress, times, timed_from = asyncio.Event(), [], time.perf_counter() + WARM_UP_S
     while (begin := time.perf_counter()) < timed_from + seconds:
         writer, reader, topic = next(pairs)

@@ -113,7 +113,12 @@ GRAPHS: Final = {
             "{{protocol}}",
         ),
         Panel("Sessions", "streamlog_mqtt_sessions"),
-        Panel("Use of limits", "streamlog_mqtt_used_ratio", "{{resource}}", "percentunit"),
+        Panel(
+            "Use of limits",
+            "max by (resource) (streamlog_mqtt_used_ratio)",
+            "{{resource}}",
+            "percentunit",
+        ),
     ),
     "Transactions": (
         _top(

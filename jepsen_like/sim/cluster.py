@@ -16,7 +16,7 @@ from typing import Final, Protocol
 
 from jepsen_like.sim.checks.invariants import Invariants, WatchedProcess
 from jepsen_like.sim.checks.state_machines import Applied
-from jepsen_like.sim.options import LATE_TOPICS, SimOptions
+from jepsen_like.sim.options import LATE_TOPICS, SESSION_PARTITIONS, SimOptions
 from jepsen_like.sim.ports.clock import SimClock
 from jepsen_like.sim.ports.disk import UNLIMITED_BYTES, DiskFaults, SimDisk
 from jepsen_like.sim.ports.fabric import Fabric
@@ -451,6 +451,7 @@ def node_config(options: SimOptions, number: int) -> NodeConfig:
         retention_check_ms=RETENTION_CHECK_MS,
         replication_message_bytes=64 << 10,
         groups_partitions=options.group_partitions,
+        mqtt_session_partitions=SESSION_PARTITIONS[options.seed % len(SESSION_PARTITIONS)],
         remote_storage_location="sim://store" if options.tiered else "",
     )
     if options.seed % 100 in LATE_TOPICS:

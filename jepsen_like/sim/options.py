@@ -85,6 +85,8 @@ TIERED_COUNTED: Final = (
 MESSAGING_FROM: Final = 5_000_000
 """The first of the seeds that run exchanges and their queues, and little other load."""
 
+SESSION_PARTITIONS: Final = (2, 3, 0, 2, 5)
+"""The seeds take turns with these values of mqtt.session.partitions."""
 LATE_TOPICS: Final = range(60, 100)
 """The last two digits of the seeds in which a stored queue gets its topic with its first message."""
 
@@ -109,6 +111,9 @@ MQTT_FROM: Final = 6_000_000
 
 MQTT_COUNTED: Final = (
     "hub killed",
+    "forwarded between hubs",
+    "guest attached",
+    "session kept after spreading",
     "node stranded",
     "rows from a snapshot",
     "session resumed",

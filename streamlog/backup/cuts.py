@@ -1,11 +1,11 @@
 """Takes a *cut*: the ends of all partitions and the states of all coordinators, which fit together.
 
-1. Stored queues and the hub stop trimming their topics. Scheduled messages are pinned.
+1. Stored queues and the hubs stop trimming their topics. Scheduled messages are pinned.
 2. The transaction coordinators pause their commits, and finish the commits that they had decided.
 3. Consumer groups and queues are pinned, and then the partitions with transactions give their bounds.
 4. The coordinators continue, and confirm that their pause was unbroken.
 5. The other partitions give their bounds.
-6. The schemas, the erasures and the messaging catalog are pinned, and `__mailboxes` gives its end.
+6. The schemas, the erasures, the messaging catalog and the hubs are pinned, and `__mailboxes` gives its ends.
 
 Invariants:
 - Each transaction is committed in all its partitions, groups and queues, or in none.
@@ -47,6 +47,7 @@ from streamlog.model.internal_topics import (
     QUEUES,
     SCHEDULES,
     SCHEMAS,
+    SESSIONS,
     TRANSACTIONS,
     is_internal,
 )
@@ -118,7 +119,13 @@ class Cuts:
         if is_first_use or any(each.has_transactions for each in others.values()):
             raise unavailable("a partition had its first transaction or offset during the cut")
         earlier = await self._bounds(metadata, _partitions(metadata.topics_by_name.get(MAILBOXES)))
-        await pin(await self._cluster.operations.current_metadata(), SCHEMAS, ERASURES, MESSAGING)
+        await pin(
+            await self._cluster.operations.current_metadata(),
+            SCHEMAS,
+            ERASURES,
+            MESSAGING,
+            SESSIONS,
+        )
         latest = await self._cluster.operations.current_metadata()
         mailboxes = latest.topics_by_name.get(MAILBOXES)
         for at, found in (await self._bounds(latest, _partitions(mailboxes))).items():
@@ -147,11 +154,15 @@ class Cuts:
         return await self._pins.read(request)
 
     async def hold(self, request: pb.HoldQueuesRequest) -> pb.HoldQueuesResponse:
-        """Begin, renew or end a hold at every coordinator of queues, and at the hub."""
+        """Begin, renew or end a hold at every coordinator of queues, and at every hub."""
         view = self._cluster.view
         if view.topic(MESSAGING):  # Otherwise some nodes may be too old to know the call.
             await _ask_all(
-                _partitions(view.topic(QUEUES)) + _partitions(view.topic(MESSAGING)),
+                [
+                    to
+                    for name in (QUEUES, MESSAGING, SESSIONS)
+                    for to in _partitions(view.topic(name))
+                ],
                 lambda to: self._calls.call(to, _HOLD, request, Done),
             )
         return pb.HoldQueuesResponse()

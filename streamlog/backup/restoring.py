@@ -32,7 +32,7 @@ from streamlog.coordinators.coordinators import Coordinators
 from streamlog.coordinators.internal_topic import partition_of
 from streamlog.groups.groups import Groups
 from streamlog.messaging.core import Core
-from streamlog.messaging.hub.saved import restore_pieces
+from streamlog.messaging.hub.saved import divided, restore_pieces
 from streamlog.model.cluster_version import UNCHECKED_DEFAULTS
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.internal_topics import check_not_internal
@@ -110,13 +110,15 @@ class StateRestorer:
             await restore_catalog(self._messaging, state.messaging)
         if state.hub:
             await self._messaging.current()
-            to = (await self._messaging.replicas.topic.ensured()).topic_id, 0
-            await self._calls.call(to, _HUB_METHOD, State(hub=state.hub), Done)
+            uplinks = self._messaging.uplinks
+            await uplinks.directory.spread_if_due()
+            for hub, pieces in divided(state.hub, uplinks.directory).items():
+                await uplinks[hub].call(_HUB_METHOD, State(hub=pieces), Done)
         return RestoreStateResponse()
 
-    async def _store_in_hub(self, _: Partition, state: State) -> Done:
+    async def _store_in_hub(self, at: Partition, state: State) -> Done:
         await self._cluster.operations.current_metadata()  # The hub must know the restored users.
-        await restore_pieces(self._messaging.seat.running(), state.hub)
+        await restore_pieces(self._messaging.seat.running(at), state.hub)
         return Done()
 
     async def _store(self, partition: Partition, state: State) -> Done:

@@ -140,4 +140,5 @@ _PIECES: Final[Mapping[str, Callable[[Any], Iterator[pb.State]]]] = {
     internal_topics.SCHEMAS: _of_registry,
     internal_topics.ERASURES: _of_erasures,
     internal_topics.MESSAGING: pieces_of_catalog,
+    internal_topics.SESSIONS: pieces_of_catalog,
 }

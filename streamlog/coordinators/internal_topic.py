@@ -57,6 +57,13 @@ class InternalTopic:
         async with self._making:
             return self.known or await self._make()
 
+    async def grown_to(self, partition_count: int) -> Topic:
+        """Return a topic without keys once it has this many partitions. Raises StreamlogError."""
+        if len((topic := await self.ensured()).partitions) >= partition_count:
+            return topic
+        operations = self._cluster.operations
+        return await operations.add_partitions(self.name, partition_count=partition_count)
+
     async def existing(self) -> Topic | None:
         """Return the topic, or None if it did not exist when the call began. Raises as `ensured`."""
         if (topic := self.known) is not None:

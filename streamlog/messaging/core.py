@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Final
 
 from replication.group import GroupHost
@@ -21,16 +22,19 @@ from streamlog.messaging.hosts.fences import Fences
 from streamlog.messaging.hosts.hosts import Hosts, Switchboard
 from streamlog.messaging.hosts.storage import Storage
 from streamlog.messaging.hub.deleted_users import DeletedUsers
+from streamlog.messaging.hub.directory import Directory
+from streamlog.messaging.hub.guests import review_guests
 from streamlog.messaging.hub.participant import HubParticipant
 from streamlog.messaging.hub.seat import Seat
 from streamlog.messaging.hub.spill import MailboxLog
-from streamlog.messaging.hub.uplink import Uplink
+from streamlog.messaging.hub.uplink import Uplinks
 from streamlog.messaging.live.relay import Relay
 from streamlog.messaging.outlets import Epochs
 from streamlog.messaging.transactions.producers import Producers
 from streamlog.messaging.wires import Wires
+from streamlog.model import internal_topics
 from streamlog.model.cluster_version import MESSAGING
-from streamlog.model.internal_topics import MAILBOXES
+from streamlog.model.internal_topics import MAILBOXES, SESSIONS
 from streamlog.model.settings.live import LiveSettings
 from streamlog.model.shares import Shares
 from streamlog.partitions.data_plane import DataPlane
@@ -64,12 +68,19 @@ class Core:
         node_id, calls, random = settings.now.node_id, data.leader_calls, ports.random
         self.view, self.clock, self.random, self.access = cluster.view, clock, random, access
         self.tasks = tasks = TaskOwner(log_failure)
-        self.replicas = CatalogReplicas(settings, cluster, raft, codec, clock, ports.worker, calls)
+        spread = InternalTopic(
+            SESSIONS, settings, cluster, max(1, settings.now.mqtt_session_partitions)
+        )
+        self.replicas, self.session_replicas = replicas = [
+            CatalogReplicas(topic, settings, cluster, raft, codec, clock, ports.worker, calls)
+            for topic in (InternalTopic(internal_topics.MESSAGING, settings, cluster, 1), spread)
+        ]
+        directory = Directory(self.replicas.topic, spread, cluster.view, settings, clock)
         self.mirror = mirror = Mirror(node_id, self.replicas.topic, calls, ports.worker, space)
         self.storage = storage = Storage(cluster, queues, mirror)
         wires = Wires(node_id, calls, lambda send: Switchboard(self.hosts, self.relay, send), tasks)
         self.service = wires.service
-        self.uplink = Uplink(self.replicas.topic, calls, mirror, clock, tasks)
+        self.uplinks = Uplinks(directory, calls, mirror, clock, tasks)
         self.relay: Relay = Relay(mirror, wires, raft.live_nodes, clock, random, tasks)
         self.destinations = Destinations(
             cluster,
@@ -79,17 +90,18 @@ class Core:
             mirror,
             storage,
             wires,
-            self.uplink,
+            self.uplinks,
             self.relay,
             clock,
             random,
             tasks,
         )
         topic = InternalTopic(MAILBOXES, settings, cluster, partition_count=1)
-        log = MailboxLog(topic, queues.topic_access, Epochs(cluster), clock)
-        shared = self.replicas, calls, mirror, self.destinations, clock, ports.worker
-        self.seat = Seat(cluster, *shared, space, settings, log)
-        DeletedUsers(self.seat, cluster, self.replicas, calls, mirror)
+        log_of = partial(MailboxLog, topic, queues.topic_access, Epochs(cluster), clock)
+        shared = replicas, calls, mirror, self.destinations, self.uplinks, clock, ports.worker
+        self.seat = Seat(cluster, *shared, space, settings, log_of)
+        self.seat.duties.append(partial(review_guests, self.uplinks))
+        DeletedUsers(self.seat, cluster, self.uplinks, calls, mirror)
         own = OwnTransactions(cluster.view, calls, transactions, queues.topic_access, clock)
         self.acknowledgements = Acknowledgements(cluster.view, calls, queues.coordinators, own)
         self.producers, self.end_lost_transactions = Producers(node_id, own), own.end_lost

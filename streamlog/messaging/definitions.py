@@ -81,6 +81,8 @@ class Definitions:
         await self._begin(("create or delete", "virtual host", ANY))
         if not self.vhost:
             raise StreamlogError(Reason.INVALID_REQUEST, "a virtual host needs a name")
+        if self.vhost not in self.core.mirror.topology.vhosts:  # A hub may have missed a deletion.
+            await self.core.uplinks.review(self.core.uplinks.directory.hubs[1:], "a virtual host")
         return await self._change(catalog.ACTION_DECLARE, VirtualHost(self.vhost, self.guard.user))
 
     async def delete_vhost(self) -> bool:

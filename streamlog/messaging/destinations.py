@@ -16,7 +16,8 @@ from streamlog.cluster.cluster import Cluster
 from streamlog.messaging.catalog.mirror import Mirror
 from streamlog.messaging.catalog.topology import unknown_queue
 from streamlog.messaging.hosts.storage import Storage, native_name
-from streamlog.messaging.hub.uplink import Uplink
+from streamlog.messaging.hub.directory import hub_of
+from streamlog.messaging.hub.uplink import Uplinks
 from streamlog.messaging.link import Link, Surroundings
 from streamlog.messaging.live.relay import LiveOutlet, Relay
 from streamlog.messaging.outlets import (
@@ -36,7 +37,7 @@ from streamlog.messaging.wires import Wire, Wires
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.log_limit import LogLimit
 from streamlog.model.messaging import names
-from streamlog.model.messaging.entries import LIVE, QUEUE, SUBSCRIBERS, TOPIC, Binding, Entry, Queue
+from streamlog.model.messaging.entries import HUB_KINDS, LIVE, QUEUE, TOPIC, Binding, Entry, Queue
 from streamlog.model.shares import Shares
 from streamlog.partitions.data_plane import DataPlane
 from streamlog.partitions.leader_calls import unavailable
@@ -69,7 +70,7 @@ class Destinations:
         mirror: Mirror,
         storage: Storage,
         wires: Wires,
-        uplink: Uplink,
+        uplinks: Uplinks,
         relay: Relay,
         clock: Clock,
         random: Random,
@@ -77,7 +78,7 @@ class Destinations:
     ) -> None:
         self._raft, self._data, self._queues, self._mirror = raft, data, queues, mirror
         self._storage, self._wires, self._clock, self._random = storage, wires, clock, random
-        self.ids, self._uplink, self._relay = count(1), uplink, relay
+        self.ids, self._uplinks, self._relay = count(1), uplinks, relay
         sending = Sending(tasks, ByteBudget(SENDING_BYTES_MAX), Starter(tasks))
         self._node = Surroundings(cluster.view, sending, Epochs(cluster), self.ids, self._connect)
         self._links: dict[tuple[str, str, int], Link] = {}
@@ -94,7 +95,9 @@ class Destinations:
     @property
     def has_unconfirmed(self) -> bool:
         """Whether any message or settlement of this node's clients may not be committed yet."""
-        is_sending = bool(self.unstored.used or self._uplink.operations)
+        is_sending = bool(
+            self.unstored.used or any(each.operations for each in self._uplinks.values())
+        )
         return is_sending or any(each.has_unconfirmed for each in self._links.values())
 
     def link(self, queue: Queue) -> Link:
@@ -109,7 +112,6 @@ class Destinations:
         records: Sequence[bytes],
         user: str,
         done: Callable[[Refusals], None],
-        connection: int = 0,
     ) -> int:
         """Store records in a binding's destination, and return the memory that they count as."""
         size_bytes = sum(map(len, records)) + MESSAGE_OVERHEAD_BYTES * len(records)
@@ -122,29 +124,31 @@ class Destinations:
             self.changes.notify_soon()
 
         self.unstored.take(user, size_bytes)
-        if to.kind == SUBSCRIBERS:
-            self._uplink.publish(to.vhost, user, connection, records, stored)
+        if to.kind in HUB_KINDS:
+            self._uplinks[hub_of(to)].publish(to, user, records, stored)
         else:
             self.outlet(to).put(records, stored)
         return size_bytes
 
-    async def store(
-        self, to: Binding, records: Sequence[bytes], user: str, connection: int = 0
-    ) -> Refusals:
+    async def store(self, to: Binding, records: Sequence[bytes], user: str) -> Refusals:
         """Do what `put` does, and wait for the refusals. A cancellation does not stop the storing."""
         answers: asyncio.Queue[Refusals] = asyncio.Queue()
-        self.put(to, records, user, answers.put_nowait, connection)
+        self.put(to, records, user, answers.put_nowait)
         return await answers.get()
 
     def refused(self, to: Binding, messages: int, error: StreamlogError) -> None:
         """Count and log a refusal, because a publisher without confirms never learns of it."""
         self.counters["refused"] += messages
-        self.refusing[place_of(to)] = self._clock.monotonic_ms()
+        self.note_refusing(to)
         if self._log_limit.allows(to.destination, error.reason.name):
             _LOG.warning(
                 "messages_refused",
                 extra={"vhost": to.vhost, "destination": to.destination, "reason": error.message},
             )
+
+    def note_refusing(self, to: Binding) -> None:
+        """Remember a refusal, so that a repeated message goes to this destination first."""
+        self.refusing[place_of(to)] = self._clock.monotonic_ms()
 
     async def partition_count(self, to: Binding) -> int:
         """Return the number of a destination's partitions."""

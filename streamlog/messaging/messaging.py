@@ -38,6 +38,7 @@ class Messaging:
     async def start(self) -> None:
         """Take part as soon as the catalog exists. The node must know its metadata."""
         await self.core.replicas.start()
+        await self.core.session_replicas.start()
         self.core.tasks.start(self._take_part(), "follow the messaging catalog")
 
     async def warn_of_stop(self, timeout_ms: int) -> None:
@@ -62,6 +63,7 @@ class Messaging:
         await self.core.tasks.stop()
         await self.core.mirror.leave()
         await self.core.hosts.stop()
+        await self.core.session_replicas.stop()
         await self.core.replicas.stop()
 
     async def open(

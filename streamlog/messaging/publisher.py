@@ -17,12 +17,13 @@ from streamlog.messaging.definitions import Definitions
 from streamlog.messaging.destinations import place_of
 from streamlog.messaging.flow import Flow
 from streamlog.messaging.guard import check_destination
+from streamlog.messaging.hub.outbox import Outbox
 from streamlog.messaging.outlets import BATCH_BYTES, BATCH_RECORDS, Refusals, Whole
 from streamlog.model.access.rules import Usage
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging import names
 from streamlog.model.messaging.arguments import check_expiration
-from streamlog.model.messaging.entries import Binding
+from streamlog.model.messaging.entries import HUB_KINDS, RETAINED, Binding
 from streamlog.model.messaging.envelope import EXPIRED, Envelope
 
 ROUTING_STEP: Final = 100
@@ -54,8 +55,8 @@ class Publisher:
         self._session, self._core, self.confirm = session, session.core, confirm
         self._flow, self._loop = flow, asyncio.get_running_loop()
         self.published = self._unstored = self._body_bytes = 0
-        self.connection = 0
-        """The number of the publisher's connection at the hub, if it has one."""
+        self.outbox: Outbox | None = None
+        """It takes the messages for MQTT's subscribers if the publisher has a session at a hub."""
         self.reply_queue = ""
         """The channel's address for direct replies, while it consumes them."""
         self._parcel: _Parcel | None = None
@@ -105,14 +106,18 @@ class Publisher:
         destinations, guard = self._core.destinations, self._session.guard
         routes = self.destinations_of(message)
         first = [to for to in routes if place_of(to) in destinations.refusing]
-        if not first or len(routes) == 1:
+        if not first or (len(routes) == 1 and routes[0].kind != RETAINED):
             return self.publish(message, body)
         self.send_now()
         records = [self.prepared(message).record(body)]
         guard.charge(Usage.PRODUCE, len(records[0]))
         for to in sorted(first, key=lambda each: -destinations.refusing[place_of(each)]):
             check_destination(self._core.view, to)
-            if refusals := await destinations.store(to, records, guard.user, self.connection):
+            outbox = self.outbox if to.kind in HUB_KINDS else None
+            storing = (
+                outbox.store(to, records) if outbox else destinations.store(to, records, guard.user)
+            )
+            if refusals := await storing:
                 raise refusals[0]
         self.published, self._unstored = self.published + 1, self._unstored + 1
         self._parcel = _Parcel(self.published, [to for to in routes if to not in first], records)
@@ -145,7 +150,7 @@ class Publisher:
             destinations.changes.notify_soon()
 
         for to, share in shares.items():
-            parcel.size_bytes += destinations.put(to, share, guard.user, done, self.connection)
+            parcel.size_bytes += destinations.put(to, share, guard.user, done)
         self._flow.count_unstored(parcel.size_bytes)
         self._loop.call_soon(done, dict[int, StreamlogError]())
 
@@ -221,8 +226,11 @@ class Publisher:
         destinations.counters["published"] += count
         destinations.counters["unroutable"] += 0 if parcel.destinations else count
         guard.charge(Usage.PRODUCE, parcel.size_bytes)
-        parcel.size_bytes, done = 0, partial(self._stored, parcel)
+        parcel.size_bytes, done, hubs = 0, partial(self._stored, parcel), []
         for to in parcel.destinations:
+            if self.outbox and to.kind in HUB_KINDS:
+                hubs.append(to)
+                continue
             try:
                 check_destination(self._core.view, to)
             except StreamlogError as error:
@@ -230,9 +238,10 @@ class Publisher:
                 destinations.refused(to, count, error)
             else:
                 parcel.waiting += 1
-                parcel.size_bytes += destinations.put(
-                    to, parcel.records, guard.user, done, self.connection
-                )
+                parcel.size_bytes += destinations.put(to, parcel.records, guard.user, done)
+        if self.outbox and hubs:
+            parcel.waiting += 1
+            self.outbox.put(hubs, parcel.records, done)
         self._flow.count_unstored(parcel.size_bytes)
         done({})
         if not parcel.waiting:

@@ -35,6 +35,7 @@ previous release.
 | 18 | queues and the hub as parts of transactions (ADR 74) |
 | 18 | the backlogs of MQTT sessions on disk (ADR 75) |
 | 18 | the setting `purpose` of topics, which raising the version gives to existing ones |
+| 20 | MQTT sessions in several hubs (ADR 77) |
 
 A new cluster starts with the newest version that its first node supports.
 """
@@ -75,7 +76,8 @@ MAILBOXES_ON_DISK: Final = 18
 PURPOSES: Final = 18
 USER_REVIEWS: Final = 19
 COUNTED_REPEATS: Final = 19
-NEWEST: Final = 19
+SPREAD_SESSIONS: Final = 20
+NEWEST: Final = 20
 """The newest version that this release supports. New features check
 `MetadataState.cluster_version`.
 """

@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import contextmanager
 from math import inf
+from typing import Any
 from unittest.mock import Mock, patch
 
 from jepsen_like.access.policy import with_key
@@ -21,8 +22,12 @@ from jepsen_like.sim.mqtt.faults import HubFaults
 from jepsen_like.sim.mqtt.remains import remains, stragglers
 from streamlog.messaging.catalog.leader import SILENCE_S
 from streamlog.messaging.catalog.state import CatalogMachine, Stored
-from streamlog.messaging.hub import chunks, routes, spill
+from streamlog.messaging.hub import chunks, retained, routes, spill
+from streamlog.messaging.hub.attachment import Attachment
+from streamlog.messaging.hub.directory import CENTRAL, Directory
+from streamlog.messaging.hub.uplink import Uplink
 from streamlog.messaging.session import Listener, Session
+from streamlog.messaging.v1.hub_pb2 import TellRequest, TellResponse
 from streamlog.model.messaging.entries import QUEUE
 from streamlog.model.messaging.mqtt_topics import pattern_of_filter
 from streamlog.v1.record_pb2 import Record
@@ -57,8 +62,27 @@ class MqttClients:
         """Count snapshots, and make the hub's rare work so frequent that clients race with it.
 
         It soon removes unused bindings, moves backlogs to the disk, and writes them again there.
+        In some seeds, the sessions are spread only during the load, as after an upgrade.
         """
         restore, read = CatalogMachine.restore, spill.MailboxLog.read
+
+        spread, early = Directory.spread_if_due, iter(range(self._rng.choice([0, 0, 0, 2, 5, 9])))
+
+        async def spreading(directory: Directory) -> None:
+            if next(early, None) is None:
+                await spread(directory)
+
+        connect, insist = Attachment.connect, Uplink.insist
+
+        async def connecting(to: Attachment, *arguments: Any, **options: Any) -> bool:
+            existed, counts = await connect(to, *arguments, **options), self.load.counts
+            counts["guest attached"] += to.guest is not None
+            counts["session kept after spreading"] += to.is_spread and to.home.hub == CENTRAL
+            return existed
+
+        async def insisting(uplink: Uplink, request: TellRequest) -> TellResponse:
+            self.load.counts["forwarded between hubs"] += len(request.operations)
+            return await insist(uplink, request)
 
         async def reading(log: spill.MailboxLog, offsets: Iterable[int]) -> dict[int, Record]:
             self.load.counts["messages from the disk"] += len(found := await read(log, offsets))
@@ -70,6 +94,10 @@ class MqttClients:
 
         with (
             patch.object(routes, "UNUSED_MS", 1_500),
+            patch.object(Directory, "spread_if_due", spreading),
+            patch.object(retained, "PAGE_BYTES", self._rng.choice([1, retained.PAGE_BYTES])),
+            patch.object(Attachment, "connect", connecting),
+            patch.object(Uplink, "insist", insisting),
             patch.object(CatalogMachine, "restore", counted),
             patch.multiple(spill, SPILL_BYTES=2_000, TIDY_S=0.7, GARBAGE_BYTES=-(1 << 40)),
             patch.multiple(chunks, CHUNK_COPIES=4, CHUNK_BYTES=200, STEP_COPIES=16),

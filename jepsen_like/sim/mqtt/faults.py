@@ -10,6 +10,7 @@ from jepsen_like.sim.mqtt.connection import Load
 from jepsen_like.sim.ports.fabric import Fabric
 from streamlog.messaging.catalog.leader import SILENCE_S
 from streamlog.messaging.core import Core
+from streamlog.messaging.hub.directory import CENTRAL
 
 
 class HubFaults:
@@ -19,8 +20,8 @@ class HubFaults:
         self._cluster, self._fabric, self._load, self._rng = cluster, fabric, load, load.rng
 
     def kill(self) -> None:
-        """Kill the node that runs the hub."""
-        if (node := self._find(lambda core: core.seat.hub)) is None:
+        """Kill a node that runs a hub."""
+        if (node := self._find(lambda core: core.seat.hubs)) is None:
             return
         self._load.counts["hub killed"] += 1
         self._cluster.kill(node, power_cut=self._rng.random() < 0.5)
@@ -33,8 +34,13 @@ class HubFaults:
 
     def strand(self) -> None:
         """Keep the hub's answer from a node, once per run, until the hub has given the node up."""
-        hub = self._find(lambda core: core.seat.hub)
-        node = self._find(lambda core: core.uplink.operations and not core.seat.hub)
+        hub = self._find(lambda core: CENTRAL in core.seat.hubs)
+        node = self._find(
+            lambda core: (
+                CENTRAL not in core.seat.hubs
+                and any(each.operations for each in core.uplinks.values())
+            )
+        )
         if hub is None or node is None or self._load.counts["node stranded"]:
             return
         self._load.counts["node stranded"] += 1
@@ -46,7 +52,8 @@ class HubFaults:
             self._heal_after(SILENCE_S + 3, partial(self._cluster.resume, node))
 
     def _find(self, suits: Callable[[Core], object]) -> SimNode | None:
-        for node in () if self._load.stage.is_calm else self._cluster.members():
+        members = [] if self._load.stage.is_calm else list(self._cluster.members())
+        for node in self._rng.sample(members, len(members)):
             parts = node.life.node.parts if node.life and node.is_serving else None
             if parts and suits(parts.messaging.core):
                 return node

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from jepsen_like.sim.messaging import remains as core
-from streamlog.messaging.hub.rows import Sender
+from streamlog.messaging.hub.audiences import HUB_MEMBERS
+from streamlog.messaging.hub.rows import Sender, Spread
 from streamlog.messaging.hub.sessions import Sessions
 from streamlog.model.messaging.entries import SUBSCRIBERS, Binding
 from streamlog.node.parts import NodeParts
@@ -25,15 +26,21 @@ def remains(nodes: Sequence[NodeParts]) -> Iterator[str]:
     for entry in cores[0].mirror.topology.entries.values():
         if isinstance(entry, Binding) and entry.kind == SUBSCRIBERS:
             yield f"the catalog still has {entry}"
-    if len(hubs := [each.seat.hub for each in cores if each.seat.hub]) != 1:
-        yield f"{len(hubs)} hubs are running"
+    hubs = [hub for each in cores for hub in each.seat.hubs.values()]
+    if (running := sorted(each.number for each in hubs)) != [*cores[0].uplinks.directory.hubs]:
+        yield f"the hubs {running} are running"
+    logs = [log for each in cores for log in (each.replicas, each.session_replicas)]
     for hub in hubs:
-        yield from _at_hub(hub.state, [each.mirror.caller.member for each in cores])
-        for replica in [replica for each in cores for replica in each.replicas.coordinators()]:
+        yield from _at_hub(hub.state, [*HUB_MEMBERS, *(e.mirror.caller.member for e in cores)])
+        for replica in [
+            each for log in logs for each in log.coordinators() if each.hub == hub.number
+        ]:
             if [number for number, _ in replica.state.sorted_rows()] != sorted(hub.state.rows.all):
                 yield "a replica has other rows than the hub"
     for each in cores:
-        if each.uplink.clients or each.uplink.operations or each.uplink.untaken_bytes:
+        if each.uplinks.untaken_bytes or any(
+            u.clients or u.operations for u in each.uplinks.values()
+        ):
             yield f"node {each.mirror.caller.node} has clients, operations or deliveries"
     yield from core.remains(nodes)
 
@@ -46,12 +53,14 @@ def _at_hub(state: Sessions, members: list[int]) -> Iterator[str]:
             type(each).__name__
             for each in rows
             if not (isinstance(each, Sender) and (each.member in members or each.due_ms))
+            and not isinstance(each, Spread)
         ],
         "audiences": [
             n for n, each in audiences if n not in members or each.sessions or each.ready
         ],
         "sessions": state.shares.used or len(state.by_vhost),
         "subscriptions": state.subscriptions.shares.used or len(state.subscriptions.by_route),
+        "guests or watches": len(state.guests) or len(state.subscriptions.watches.by_route),
         "bytes of mailboxes": state.mailboxes.memory.used,
         "bytes of mailboxes on disk": state.mailboxes.disk_bytes or len(state.mailboxes.chunks),
         "bytes of retained messages": state.retained.memory.used,

@@ -77,6 +77,11 @@ class Draft:
     def decide(self, action: pb.Action, entry: Entry) -> bool:
         """Carry out a command, and return whether it has changed anything."""
         known = self.topology.entries.get(key := key_of(entry))
+        if isinstance(entry, Binding) and isinstance(known, Binding) and known.stamp:
+            if entry.stamp < known.stamp:  # The command was held up, or its hub was deposed.
+                return False
+            if action == pb.ACTION_DECLARE:
+                action, entry = pb.ACTION_UPDATE, known._replace(stamp=entry.stamp)
         if action == pb.ACTION_DECLARE:
             return self._declare(entry, known)
         if known is None or getattr(known, "queue_id", 0) != getattr(entry, "queue_id", 0):

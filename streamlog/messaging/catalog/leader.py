@@ -88,7 +88,7 @@ class Leader:
         self._now_s = asyncio.get_running_loop().time
         self._began_s, self._confirmed_s = self._now_s(), -CONFIRMED_S
         self._followers: dict[int, _Follower] = {}
-        self.full_nodes: set[int] = set()
+        self._full_nodes: set[int] = set()
         """The nodes that have last reported a full disk."""
         self._commands: deque[_Submitted] = deque()
         self._recent: dict[int, bytes] = {}
@@ -98,6 +98,8 @@ class Leader:
 
     def duties(self) -> Sequence[Coroutine[Any, Any, None]]:
         others = [each(self._replica) for each in self._replica.duties]
+        if self._replica.hub:  # Its log has no catalog.
+            return others
         return [self._decide_commands(), self._remove_silent_members(), *others]
 
     def end(self, reason: Exception) -> None:
@@ -117,7 +119,7 @@ class Leader:
         replica, version, caller = self._replica, request.version, request.caller
         follower = self._follower(caller)
         follower.heard_s, follower.silent_rounds, follower.node = self._now_s(), 0, caller.node
-        (self.full_nodes.add if request.is_disk_full else self.full_nodes.discard)(caller.node)
+        (self._full_nodes.add if request.is_disk_full else self._full_nodes.discard)(caller.node)
         if is_known := version == replica.state.version or version in self._recent:
             follower.version = max(follower.version, version)
             self._changes.notify()
@@ -130,22 +132,24 @@ class Leader:
             await self._until(lambda: replica.state.version != version, POLL_S)
         if not replica.state.has(member):  # The next leader would not wait for it.
             raise unavailable("the node was removed from the messaging catalog")
-        response = pb.FollowResponse()
+        response = self._news_of_disks()
         while version in self._recent:
             response.changes.add().ParseFromString(self._recent[version])
             version = response.changes[-1].version
-        if version == replica.state.version:
-            return response
-        entries = Stored(replica.state.version, replica.state.buckets)
-        snapshot = await self._worker.run(partial(CatalogMachine().snapshot, entries))
-        return pb.FollowResponse(snapshot=snapshot)
+        if version != replica.state.version:
+            entries, response = (
+                Stored(replica.state.version, replica.state.buckets),
+                self._news_of_disks(),
+            )
+            response.snapshot = await self._worker.run(partial(CatalogMachine().snapshot, entries))
+        return response
 
-    def has_room(self, node: int) -> bool:
-        """Return whether a node has lately reported that its disk is not full."""
+    def _news_of_disks(self) -> pb.FollowResponse:
+        if not (full := self._full_nodes):
+            return pb.FollowResponse()
         since_s = self._now_s() - LAPSED_S
-        return node not in self.full_nodes and any(
-            each.node == node and each.heard_s > since_s for each in self._followers.values()
-        )
+        heard = {each.node for each in self._followers.values() if each.heard_s > since_s}
+        return pb.FollowResponse(full_nodes=sorted(full), nodes_with_room=sorted(heard - full))
 
     async def execute(self, command: pb.Command) -> pb.Outcome:
         """Commit a command, and wait until every node that routes messages has applied it."""
@@ -248,11 +252,12 @@ class Leader:
 
 
 class CatalogReplica(Coordinator[Stored, pb.Change, pb.Change, Leader]):
-    """A replica of `__messaging`."""
+    """A replica of `__messaging`, or of a partition of `__sessions`, which has only a hub's rows."""
 
     def __init__(
         self,
         group: ReplicatedGroup,
+        hub: int,
         codec: EntryCodec,
         clock: Clock,
         settings: LiveSettings,
@@ -260,7 +265,7 @@ class CatalogReplica(Coordinator[Stored, pb.Change, pb.Change, Leader]):
         duties: Sequence[Duty],
     ) -> None:
         super().__init__(group, CatalogMachine(), codec, clock, settings, worker)
-        self._worker, self.duties = worker, duties
+        self.hub, self._worker, self.duties = hub, worker, duties
 
     @property
     def version_min(self) -> int:
@@ -283,10 +288,11 @@ class CatalogReplica(Coordinator[Stored, pb.Change, pb.Change, Leader]):
 
 
 class CatalogReplicas(Coordinators[CatalogReplica]):
-    """Runs a node's replica of the catalog, if it has one, and answers the calls to its leader."""
+    """Runs a node's replicas of `__messaging` or `__sessions`, and answers calls to the catalog."""
 
     def __init__(
         self,
+        topic: InternalTopic,
         settings: LiveSettings,
         cluster: Cluster,
         host: GroupHost,
@@ -295,19 +301,24 @@ class CatalogReplicas(Coordinators[CatalogReplica]):
         worker: Worker,
         calls: LeaderCalls,
     ) -> None:
-        super().__init__(InternalTopic(MESSAGING, settings, cluster, 1), cluster, host)
+        super().__init__(topic, cluster, host)
         self.duties: list[Duty] = []
-        """Further work that runs for as long as this node leads."""
-        self._parts = codec, clock, settings, worker, self.duties
-        on = self.on
-        calls.register("FollowCatalog", pb.FollowRequest, lambda at, r: on(at).leading().follow(r))
-        calls.register("ChangeCatalog", pb.Command, lambda at, r: on(at).leading().execute(r))
+        """Further work that runs for as long as this node leads a partition."""
+        self._parts, on = (codec, clock, settings, worker, self.duties), self.on
+        if topic.name == MESSAGING:
+            calls.register(
+                "FollowCatalog", pb.FollowRequest, lambda at, r: on(at).leading().follow(r)
+            )
+            calls.register("ChangeCatalog", pb.Command, lambda at, r: on(at).leading().execute(r))
 
     async def start(self) -> None:
         self._start_once_topic_exists()
 
     def make(self, group: ReplicatedGroup) -> CatalogReplica:
-        return CatalogReplica(group, *self._parts)
+        assert self.topic.known is not None
+        groups = [each.group_id for each in self.topic.known.partitions]
+        hub = groups.index(group.creation.group_id) + (self.topic.name != MESSAGING)
+        return CatalogReplica(group, hub, *self._parts)
 
     def failed(self, error: BaseException) -> None:
         log_failure(error)

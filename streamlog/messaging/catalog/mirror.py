@@ -17,7 +17,7 @@ from streamlog.messaging.catalog.topology import Topology
 from streamlog.messaging.v1 import catalog_pb2 as pb
 from streamlog.messaging.waiting import Changes, retrying
 from streamlog.model.errors import StreamlogError
-from streamlog.model.messaging.entries import Entry, Member
+from streamlog.model.messaging.entries import Entry, Member, key_of
 from streamlog.partitions.leader_calls import LeaderCalls, unavailable
 from streamlog.storage.disk_space import DiskSpace
 
@@ -45,6 +45,12 @@ class Mirror:
         self._now_s, self._lease_end_s = asyncio.get_running_loop().time, -inf
         self.current_since_s = inf
         """The event loop's time at which the node last got a lease after being without one."""
+        self.full_nodes, self.nodes_with_room = set[int](), set[int]()
+        """The nodes' disks, as the leader knows them. Both are empty while no disk is full."""
+
+    def has_member(self, member: int) -> bool:
+        """Return whether a node's process follows the catalog."""
+        return key_of(Member(member)) in self.topology.entries
 
     @property
     def is_current(self) -> bool:
@@ -106,6 +112,7 @@ class Mirror:
                 await self._replace(pb.Change.FromString(news.snapshot))
             for change in news.changes:
                 self._apply(change)
+            self.full_nodes, self.nodes_with_room = {*news.full_nodes}, {*news.nodes_with_room}
             if not self.is_current:
                 self.current_since_s = self._now_s()
             self._lease_end_s = asked_s + LEASE_S

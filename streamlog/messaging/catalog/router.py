@@ -9,7 +9,15 @@ from typing import Final
 from streamlog.messaging.catalog.topology import Topology
 from streamlog.model.messaging import names
 from streamlog.model.messaging.arguments import DELAY_HEADER, DELAYED_TYPE, exchange_options
-from streamlog.model.messaging.entries import EXCHANGE, LIVE, QUEUE, SUBSCRIBERS, TOPIC, Binding
+from streamlog.model.messaging.entries import (
+    EXCHANGE,
+    LIVE,
+    QUEUE,
+    RETAINED,
+    SUBSCRIBERS,
+    TOPIC,
+    Binding,
+)
 from streamlog.model.messaging.envelope import Envelope
 from streamlog.model.messaging.values import Table, plain
 
@@ -54,7 +62,8 @@ def route(
                 visited[each.destination] = None
                 waiting.append(each.destination)
     if start == names.TOPIC_EXCHANGE and message.properties.get("retain"):
-        found.setdefault((SUBSCRIBERS, ""), Binding(vhost, start, SUBSCRIBERS, ""))
+        found = {key: each for key, each in found.items() if each.kind != SUBSCRIBERS}
+        found[RETAINED, ""] = Binding(vhost, start, RETAINED, "")
     if names.TOPIC_EXCHANGE in visited and topology.live_routes(vhost, message.routing_key):
         found[LIVE, ""] = Binding(vhost, names.TOPIC_EXCHANGE, LIVE, "")
     if passed is not None:

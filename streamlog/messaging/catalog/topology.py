@@ -15,6 +15,7 @@ from streamlog.model.messaging.entries import (
     EXCHANGE,
     KINDS,
     QUEUE,
+    SUBSCRIBERS,
     Binding,
     Entry,
     Exchange,
@@ -159,7 +160,8 @@ def _parents(entry: Entry) -> list[_Parent]:
         case Queue():
             return [("vhost", entry.vhost), ("member", entry.member), ("session", entry.session)]
         case Binding(vhost, source, kind, destination):
-            return [("vhost", vhost), ("source", vhost, source), (kind, vhost, destination)]
+            name = "" if kind == SUBSCRIBERS else destination
+            return [("vhost", vhost), ("source", vhost, source), (kind, vhost, name)]
         case LiveRoute():
             return [("vhost", entry.vhost), ("member", entry.member)]
     return []

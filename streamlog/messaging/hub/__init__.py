@@ -1,18 +1,22 @@
-"""Keeps the sessions of publish/subscribe clients, and delivers their messages (ADR 67).
+"""Keeps the sessions of publish/subscribe clients, and delivers their messages (ADR 67 and 77).
 
-The *hub* runs at the leader of `__messaging`. It decides in memory, commits the *rows* that have
-changed, and only then tells anybody.
+A *hub* runs at the leader of `__messaging`, and at that of each partition of `__sessions`. It decides
+in memory, commits the *rows* that have changed, and only then tells anybody.
 
-- `client` is the interface for a protocol adapter, and `uplink` connects a node's clients to the hub.
-  `inbox` holds one connection's deliveries.
-- `seat` starts the hub on a node, `leader` runs its rounds, and `deleted_users` clears up after
-  users. The following modules do no I/O.
+These modules run at a client's node:
+- `client` is the interface for a protocol adapter. `attachment` finds a connection's session,
+  `outbox` sends its messages, and `inbox` holds its deliveries.
+- `directory` knows the hubs, and `uplink` connects the node's clients to one of them.
+
+These run at a hub's node:
+- `seat` starts hubs, and `leader` runs the rounds of one. `deleted_users` and `guests` clear up.
 - `sessions` applies the operations of clients, and `rows` defines what is stored.
 - `subscriptions` finds a message's subscribers, and `routes` has the catalog send it to the hub.
-- `mailboxes` holds QoS 1 and 2 messages for subscribers, and `retained` holds retained messages.
+- `mailboxes` holds QoS 1 and 2 messages for subscribers. `retained` holds retained messages, and
+  `watches` gives them to the subscriptions of other hubs.
 - `chunks` replaces waiting messages by their offsets in `__mailboxes`, in the form of `chunk_index`.
-  `spill` writes, reads and trims that topic, and is the one module here that does I/O.
-- `forwards` takes QoS 2 messages, wills and transactions to topics and queues exactly once.
+  `spill` writes, reads and trims that topic.
+- `forwards` takes QoS 2 messages, wills and transactions to hubs, topics and queues exactly once.
   `participant` connects it to the coordinators of transactions.
 - `inspection` lists and deletes sessions and retained messages for operators, and `saved` backs
   them up and restores them.

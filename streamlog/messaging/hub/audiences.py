@@ -16,13 +16,16 @@ WAITING_BYTES_MAX: Final = 64 << 20
 """QoS 0 messages are dropped while a node is behind by either amount. Mailboxes bound the others."""
 RESPONSE_NOTICES: Final = 1_000
 RESPONSE_BYTES: Final = 1 << 20
+HUB_MEMBERS: Final = range(1, 1_000)
+"""A hub that forwards messages gives its number plus 1 as its member. A process has a random id."""
 
 
 class Audience:
-    """One node's process, as the hub knows it."""
+    """One node's process, or another hub, as this hub knows it."""
 
     def __init__(self, sender: Sender) -> None:
         self.sender, self.generation = sender, 0
+        self.is_hub = sender.member in HUB_MEMBERS
         self.sessions: dict[int, Session] = {}
         """The sessions by the numbers of their connections."""
         self._notices: deque[tuple[Message | None, int, dict[str, Any]]] = deque()

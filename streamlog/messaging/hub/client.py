@@ -8,15 +8,16 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
 from functools import partial
-from typing import Any, Final, NamedTuple, Protocol, TypeVar
+from typing import Final, NamedTuple, Protocol, TypeVar
 
 from streamlog.messaging.definitions import Definitions
-from streamlog.messaging.destinations import MESSAGE_OVERHEAD_BYTES
 from streamlog.messaging.flow import Flow
+from streamlog.messaging.hub.attachment import Attachment
+from streamlog.messaging.hub.directory import CENTRAL
 from streamlog.messaging.hub.inbox import Delivery, Inbox
-from streamlog.messaging.hub.uplink import Done, Message
+from streamlog.messaging.hub.outbox import Accepted, Outbox
+from streamlog.messaging.hub.uplink import Message, Uplink
 from streamlog.messaging.publisher import Publisher
 from streamlog.messaging.v1 import hub_pb2 as pb
 from streamlog.messaging.v1.rows_pb2 import SessionRow
@@ -29,14 +30,11 @@ from streamlog.serving.error_mapping import from_proto
 
 WILL_BYTES_MAX: Final = 256 << 10
 LEAVE_S: Final = 5.0
-TAKEOVER_PAUSE_S: Final = 0.008
-"""The first pause while a former connection is being closed. Each later one is twice as long."""
 FILTERS_AT_ONCE: Final = 100
 _RECEIVING, _RELEASED = 3, 4
 """The later stages of a QoS 2 delivery. The first stage of any delivery is its QoS."""
 
 T = TypeVar("T")
-Accepted = Callable[[StreamlogError | None], None]
 
 
 class Will(NamedTuple):
@@ -92,15 +90,14 @@ class Client:
         on_end: Callable[[StreamlogError], None],
     ) -> None:
         self._guard, self._vhost, self._core = session.guard, session.vhost, session.core
-        self._flow, self._uplink = flow, session.core.uplink
+        self._flow, self._to = flow, Attachment(self._core, flow, self._guard.user)
         self._listener: ClientListener | None = listener
-        self._on_end, self._inbox = on_end, Inbox(self._uplink)
+        self._on_end, self._inbox = on_end, Inbox(self._core.uplinks)
         self.publisher = Publisher(session, flow, listener.confirmed)
-        self._connection, self.is_resumed = next(self._core.destinations.ids), False
-        self.publisher.connection = self._connection
+        self._outbox = self.publisher.outbox = Outbox(self._core, self._to)
+        self.is_resumed, self._has_will, self._receive_max = False, False, 0
         self.in_flight: dict[int, int] = {}
         """The stage of each delivery that the adapter has taken, by its packet id."""
-        self._accepting: dict[int, tuple[pb.Accept, list[Accepted]]] = {}
 
     async def connect(self, client_id: str, terms: Terms) -> None:
         """Take over the session of a client id. Call `leave` even if this fails."""
@@ -119,81 +116,50 @@ class Client:
             guard.charge(Usage.PRODUCE, size)
         await guard.wait(Usage.CALL, 1)
         await self._core.destinations.changes.until(lambda: unstored.fits(guard.user))
-        self._check_present()
-        self._uplink.add(self._connection, self)
-        told = {"session": row, "clean_start": terms.clean_start, "may_wait": True}
-        since_ms, pause_s = self._core.clock.monotonic_ms(), TAKEOVER_PAUSE_S
-        while (result := await self._ask(since_ms=since_ms, connect=told)).is_early:
-            await asyncio.sleep(pause_s)
-            pause_s *= 2
-        self.is_resumed = result.existed
+        self._has_will, self._receive_max = bool(will), terms.receive_max
+        self.is_resumed = await self._to.connect(self, row, clean_start=terms.clean_start)
 
     def leave(self, *, send_will: bool = False, expiry_s: int | None = None) -> None:
         """End the connection after all its earlier steps. Only the first call counts."""
         self._listener, self._on_end, self.publisher.confirm = None, _ignore, _ignore
-        if self._uplink.clients.pop(self._connection, None):
-            self._tell(None, leave={"send_will": send_will, "expiry_s": expiry_s})
+        self.publisher.send_now()
+        if self._to.detach(expiry_s):
+            told = {"send_will": send_will, "expiry_s": expiry_s}
+            leave = partial(self._to.tell, self._to.home, None, leave=told)
+            self._outbox.close(leave, has_will=send_will and self._has_will)
         while self._inbox.deliveries:
             self._inbox.take()
-        while self._accepting:
-            self._count(-self._accepting.popitem()[1][0].ByteSize())
 
     async def until_left(self) -> None:
         """Wait for up to LEAVE_S until `leave` is committed."""
-        answered = asyncio.Event()
-        self._uplink.tell(pb.Operation(), lambda _: answered.set())
-        with suppress(TimeoutError):
-            async with asyncio.timeout(LEAVE_S):
-                await answered.wait()
+        await self._core.destinations.changes.until(lambda: not self._to.unanswered_bytes, LEAVE_S)
 
     # Publishing with QoS 2. `publisher` serves QoS 0 and 1.
 
     def publish_once(self, packet_id: int, envelope: Envelope, body: bytes, done: Accepted) -> bool:
         """Publish a message unless its packet id is in use, and return whether it has a destination."""
-        self._check_present()
+        self._to.check_present()
         try:
             has_destination = bool(self.publisher.destinations_of(envelope))
         except StreamlogError:
             if self.is_resumed:  # An earlier attempt may hold the id, which the client will reuse.
                 self.release(packet_id, _ignore)
             raise
-        if packet_id not in self._accepting:
-            accept = pb.Accept(packet_id=packet_id, token=1, record=envelope.record(body))
-            self._accepting[packet_id] = accept, []
-            self._count(accept.ByteSize())
-            self._guard.charge(Usage.PRODUCE, accept.ByteSize())
+        if packet_id not in self._outbox.accepting:
+            self.publisher.send_now()
+            self._outbox.put_once(packet_id, record := envelope.record(body))
+            self._guard.charge(Usage.PRODUCE, len(record))
             self._core.destinations.counters["published"] += 1
             self._core.destinations.counters["unroutable"] += not has_destination
-            self._offer(accept)
-        self._accepting[packet_id][1].append(done)
+        self._outbox.accepting[packet_id][1].append(done)
         return has_destination
-
-    def _offer(self, accept: pb.Accept) -> None:
-        """Send an Accept with a new token, so that the answers to earlier attempts are ignored."""
-        accept.token = token = next(self._core.destinations.ids)
-
-        def answered(result: pb.Result) -> None:
-            if result.HasField("error"):
-                self._accepted(
-                    pb.Notice(packet_id=accept.packet_id, token=token, error=result.error)
-                )
-
-        self._tell(answered, accept=accept)
-
-    def _accepted(self, notice: pb.Notice) -> None:
-        accept, callbacks = self._accepting.get(notice.packet_id, (None, []))
-        if accept is not None and accept.token == notice.token:
-            del self._accepting[notice.packet_id]
-            self._count(-accept.ByteSize())
-            for done in callbacks:
-                done(from_proto(notice.error) if notice.HasField("error") else None)
 
     def release(self, packet_id: int, done: Callable[[bool], None]) -> None:
         """Free the packet id of a published message, and tell `done` whether it was in use."""
-        if packet_id in self._accepting:  # A repeated Accept must not follow its release.
-            self._accepting[packet_id][1].append(lambda _: self.release(packet_id, done))
+        if packet_id in self._outbox.accepting:  # A repeated Accept must not follow its release.
+            self._outbox.accepting[packet_id][1].append(lambda _: self.release(packet_id, done))
         else:
-            self._tell(lambda result: done(result.existed), release=packet_id)
+            self._to.tell(self._to.home, lambda result: done(result.existed), release=packet_id)
 
     # Subscriptions.
 
@@ -201,25 +167,46 @@ class Client:
         """Subscribe, and return each filter's refusal. The others then hold on every node."""
 
         async def subscribe(wish: Filter) -> StreamlogError | None:
-            options = wish._asdict()
-            told = {"retain_handling": options.pop("retain_handling"), "subscription": options}
             try:
                 check_name("share name", wish.group)
                 self._guard.check_pattern(wish.pattern)
-                await retrying(partial(self._ask, subscribe=told))
+                await retrying(partial(self._subscribe, wish))
             except StreamlogError as error:
                 if is_temporary(error):  # Clients never repeat a subscription that was refused.
                     self.end(error)
                 return error.with_traceback(None)
             return None
 
+        if any(each.group for each in filters):
+            try:
+                await self._to.invite(self)
+            except StreamlogError as error:
+                self.end(error)
+                return [error] * len(filters)
         return await self._for_each(filters, subscribe)
+
+    async def _subscribe(self, wish: Filter) -> None:
+        options, uplinks, to = wish._asdict(), self._core.uplinks, self._uplink_of(wish)
+        told = pb.Subscribe(retain_handling=options.pop("retain_handling"), subscription=options)
+        request = pb.ReadRetainedRequest(vhost=self._vhost, pattern=wish.pattern)
+        result, position = await self._to.ask(to, subscribe=told), 0
+        while result.is_early:
+            async with uplinks.fetches:
+                page = await uplinks[CENTRAL].call("ReadRetained", request, pb.RetainedPage)
+                page.position = position = position or page.position
+                told.retained.CopyFrom(page)
+                result, request.after = await self._to.ask(to, subscribe=told), page.after
+
+    def _uplink_of(self, wish: Filter) -> Uplink:
+        return self._to.guest if wish.group and self._to.guest else self._to.home
 
     async def unsubscribe(self, filters: Sequence[Filter]) -> list[bool]:
         """Unsubscribe, and return whether each subscription existed. Waiting messages still arrive."""
         results = await self._for_each(
             filters,
-            lambda each: self._ask(unsubscribe={"pattern": each.pattern, "group": each.group}),
+            lambda each: self._to.ask(
+                self._uplink_of(each), unsubscribe={"pattern": each.pattern, "group": each.group}
+            ),
         )
         return [each.existed for each in results]
 
@@ -228,6 +215,7 @@ class Client:
     ) -> list[T]:
         """Work on several filters at a time, but on only one that may match many retained messages."""
         results: list[T] = []
+        self.publisher.send_now()
         while len(results) < len(filters):
             together: dict[str, Filter] = {}
             for each in filters[len(results) : len(results) + FILTERS_AT_ONCE]:
@@ -245,6 +233,13 @@ class Client:
     def take(self) -> Delivery | None:
         """Return the next delivery, or None if the adapter must wait for `ready`."""
         while self._inbox.deliveries and self._flow.may_receive():
+            # Each of two hubs sends as many deliveries as the client can have in flight.
+            if (
+                self._to.guest
+                and self._inbox.deliveries[0].qos
+                and len(self.in_flight) >= self._receive_max
+            ):
+                return None
             message, qos, packet_id, *_ = delivery = self._inbox.take()
             if qos:
                 self.in_flight[packet_id] = qos if message else _RELEASED
@@ -279,7 +274,11 @@ class Client:
     def _finish(self, packet_id: int, outcome: str) -> None:
         del self.in_flight[packet_id]
         self._core.destinations.counters[outcome] += 1
-        self._uplink.tell(pb.Operation(connection=self._connection, finish=packet_id))
+        self._to.source_of(packet_id).tell(
+            pb.Operation(connection=self._to.number, finish=packet_id)
+        )
+        if self._to.guest and len(self.in_flight) == self._receive_max - 1:
+            asyncio.get_running_loop().call_soon(self.wake)
 
     def received(self, packet_id: int, done: Callable[[bool], None]) -> None:
         """Make sure that a QoS 2 delivery is never repeated, and tell `done` whether it is known.
@@ -294,18 +293,18 @@ class Client:
 
         if (stage := self.in_flight.get(packet_id)) == 2:
             self.in_flight[packet_id] = _RECEIVING
-            self._tell(released, received=packet_id)
+            self._to.tell(self._to.source_of(packet_id), released, received=packet_id)
         elif stage == _RELEASED or not (stage or self.is_resumed):
             done(stage == _RELEASED)
 
-    # The uplink's side.
+    # The uplinks' side.
 
-    def notice(self, notice: pb.Notice, message: Message | None) -> None:
+    def notice(self, hub: int, notice: pb.Notice, message: Message | None) -> None:
         if message or notice.copy:
-            if not self._inbox.put(notice, message):
+            if not self._inbox.put(hub, notice, message):
                 self._core.destinations.counters["skipped"] += 1
         elif notice.token:
-            self._accepted(notice)
+            self._outbox.accepted(notice)
         else:
             self.end(from_proto(notice.error))
 
@@ -313,62 +312,16 @@ class Client:
         if self._listener and self._inbox.deliveries:
             self._listener.ready()
 
-    def ask_again(self) -> None:
-        self._uplink.tell(pb.Operation(connection=self._connection, check=True))
-        for accept, _ in self._accepting.values():
-            self._offer(accept)
+    def ask_again(self, uplink: Uplink) -> None:
+        self._to.check(uplink)
+        if uplink is self._to.home:
+            self._outbox.offer_again()
 
     def end(self, error: StreamlogError) -> None:
         on_end = self._on_end
         if self._listener:
             self._listener.ending()
         on_end(error)
-
-    def _tell(
-        self, done: Done | None, *, even_if_stale: bool = False, since_ms: float = 0, **action: Any
-    ) -> pb.Operation:
-        """Send an operation after the client's earlier messages, and count it as not stored."""
-        operation = pb.Operation(connection=self._connection, **action)
-        size_bytes = operation.ByteSize() + MESSAGE_OVERHEAD_BYTES
-
-        def answered(result: pb.Result) -> None:
-            self._count(-size_bytes)
-            if done and (even_if_stale or (self._listener and not result.is_stale)):
-                done(result)
-
-        self.publisher.send_now()
-        self._count(size_bytes)
-        self._uplink.tell(operation, answered, since_ms)
-        return operation
-
-    async def _ask(self, **action: Any) -> pb.Result:
-        self._check_present()
-        answer: asyncio.Future[pb.Result] = asyncio.get_running_loop().create_future()
-
-        def answered(result: pb.Result) -> None:
-            if not answer.done():
-                answer.set_result(result)
-
-        operation = self._tell(answered, even_if_stale=True, **action)
-        try:
-            result = await answer
-        finally:
-            operation.ClearField("action")  # Nobody wants it repeated after a cancellation.
-        if result.is_stale:
-            raise self._uplink.end_stale(self._connection)
-        if result.HasField("error"):
-            raise from_proto(result.error)
-        return result
-
-    def _check_present(self) -> None:
-        if self._listener is None:
-            raise StreamlogError(Reason.INVALID_REQUEST, "the connection is closed")
-
-    def _count(self, size_bytes: int) -> None:
-        self._flow.count_unstored(size_bytes)
-        self._core.destinations.unstored.take(self._guard.user, size_bytes)
-        if size_bytes < 0:
-            self._core.destinations.changes.notify_soon()
 
 
 def _ignore(*_: object) -> None:

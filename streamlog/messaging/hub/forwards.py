@@ -1,7 +1,10 @@
-"""Publishes QoS 2 messages, wills and transactions exactly once, to subscribers, topics and queues.
+"""Publishes QoS 2 messages, wills and transactions exactly once, to hubs, topics and queues.
 
 One commit stores a message's receipt, its copies, and a *forward* for each other destination. The
 forwards of a destination are sent in batches, each with a *stamp* that identifies a repetition.
+
+A retained message goes to the central hub first, and only then to the other hubs. While it is on that
+way, its publisher's later messages follow it there, so that they keep their order.
 
 Invariant: a batch's stamp is committed before the batch is sent, so the next hub repeats exactly
 the same batch.
@@ -10,12 +13,14 @@ the same batch.
 from __future__ import annotations
 
 import zlib
-from collections import deque
+from collections import Counter, deque
 from itertools import takewhile
 from typing import Final
 
 from streamlog.messaging.catalog.router import route
 from streamlog.messaging.hub.audiences import Audiences
+from streamlog.messaging.hub.directory import CENTRAL, hub_of, subscribers_at
+from streamlog.messaging.hub.mailboxes import PACKET_IDS
 from streamlog.messaging.hub.rows import (
     ROW_BYTES,
     Commit,
@@ -30,7 +35,7 @@ from streamlog.messaging.hub.subscriptions import Subscriptions, Surroundings
 from streamlog.messaging.outlets import BATCH_BYTES, BATCH_RECORDS, Refusals, Stamp
 from streamlog.messaging.v1 import hub_pb2 as pb
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.messaging.entries import SUBSCRIBERS, TOPIC, Binding
+from streamlog.model.messaging.entries import HUB_KINDS, RETAINED, SUBSCRIBERS, TOPIC, Binding
 from streamlog.model.messaging.envelope import opened
 from streamlog.model.shares import Shares
 from streamlog.partitions.leader_calls import unavailable
@@ -56,6 +61,8 @@ class Forwards:
         self.waiting: dict[Binding, deque[Forward]] = {}
         self.unserved: list[Binding] = []
         """The destinations in `waiting` for which nobody sends batches yet."""
+        self._at_central = Counter[tuple[str, str, str]]()
+        """How many forwards of the kind RETAINED each session has, by its name."""
         self.staged: dict[int, tuple[str, Commit]] = {}
         """The transactional id and the messages of each producer id that waits for a marker."""
 
@@ -77,25 +84,27 @@ class Forwards:
             self.memory.take(row.session.user, ROW_BYTES)
             self._rows.remind(row, self._rows.now_ms + REFUSED_MS if row.refused else 0)
             return
-        # A topic must have one batch at a time, even if several virtual hosts are bound to it.
-        vhost = "" if row.kind == TOPIC else row.vhost
-        if (to := Binding(vhost, "", row.kind, row.destination)) not in self.waiting:
+        # A topic or a hub must have one batch at a time, even if several virtual hosts use it.
+        to = Binding("" if row.kind == TOPIC else row.vhost, "", row.kind, row.destination)
+        if row.kind == RETAINED:
+            self._at_central[row.vhost, row.user, row.destination] += 1
+        if (to := subscribers_at(hub_of(to)) if row.kind in HUB_KINDS else to) not in self.waiting:
             self.waiting[to] = deque()
             self.unserved.append(to)
         self.waiting[to].append(row)
         self.memory.take(row.user, row.message.size_bytes)
-        if isinstance(receipt := self._rows.all.get(row.receipt), Receipt | Commit):
+        if receipt := self._receipt(row.receipt):
             receipt.forwards += 1
 
     def accept(self, session: Session, told: pb.Accept) -> Work[None]:
-        """Publish a QoS 2 message, unless its packet id is known. Raises HUB_FULL.
+        """Publish a message, unless its packet id is known. Raises HUB_FULL.
 
         After a refusal, a client may repeat the message or use its packet id for another one. A
         repetition goes only to the destinations that have refused it.
         """
         receipt, checksum = session.receipts.get(told.packet_id), zlib.crc32(told.record)
         if receipt is None or (receipt.refused and not receipt.forwards):
-            self._node.check_disk()
+            self._node.check_disk(self._rows.hub)
             self._check_room(session.user, len(told.record))
             only = receipt.refused if receipt and receipt.checksum == checksum else ()
             if receipt:
@@ -151,14 +160,12 @@ class Forwards:
         yield from self._send(row, request.vhost, pb.Commit.FromString(request.commit))
 
     def _check_commit(self, vhost: str, user: str, told: pb.Commit) -> Work[None]:
-        self._node.check_disk()
+        self._node.check_disk(self._rows.hub)
         self._check_room(user, _size_bytes(told))
         places = [each.partition(":")[0] for each in told.destinations]
         for each in told.messages if SUBSCRIBERS in places else ():
             if places.index(SUBSCRIBERS) in each.destinations:
-                parts = opened(each.record)[0], Message(each.record)
-                copies = yield from self._subscriptions.copies_of(vhost, user, *parts)
-                self._subscriptions.mailboxes.check_room(copies)
+                yield from self._subscriptions.check_room(vhost, user, each.record)
 
     def _send(self, commit: Commit, vhost: str, told: pb.Commit) -> Work[None]:
         user = commit.user
@@ -193,25 +200,87 @@ class Forwards:
     ) -> Work[None]:
         """Route a session's message. Without a receipt it is a will."""
         envelope, message = opened(record)[0], Message(record)
-        vhost, user = session.vhost, session.user
-        for to in route(self._node.topology, vhost, envelope, envelope.exchange):
+        found = route(self._node.topology, session.vhost, envelope, envelope.exchange)
+        hubs = self._hubs_for(session, [to for to in found if to.kind in HUB_KINDS], only)
+        others = [
+            to for to in found if to.kind not in HUB_KINDS and (not only or _label(to) in only)
+        ]
+        has_room = self.memory.fits(session.user, message.size_bytes)
+        for to in hubs if receipt and receipt.packet_id > PACKET_IDS else [*hubs, *others]:
             yield
-            if only and _label(to) not in only:
-                continue
             try:
                 if receipt is None:
                     self._node.check_sender(session, envelope.routing_key)
-                if to.kind == SUBSCRIBERS:
-                    yield from self._subscriptions.publish(
-                        vhost, user, record, "refuse" if receipt else "drop"
-                    )
-                    continue
                 self._node.check_destination(to)
-                self._check_room(user, message.size_bytes)
+                if to.kind not in HUB_KINDS or not (has_room or hub_of(to) == self._rows.hub):
+                    self._check_room(session.user, message.size_bytes)
+                yield from self._send_to(
+                    to, session.user, message, receipt.number if receipt else 0
+                )
             except StreamlogError as error:
                 self._refused(to, receipt, error)
-            else:
-                self._add(Forward(vhost, *to[2:4], user, message, receipt.number if receipt else 0))
+
+    def _hubs_for(
+        self, session: Session, routed: list[Binding], only: tuple[str, ...]
+    ) -> list[Binding]:
+        """Return the hubs to which a message goes first."""
+        vhost = session.vhost
+        if only:
+            refused = [Binding(vhost, "", *each.partition(":")[::2]) for each in only]
+            return [to for to in refused if to.kind in HUB_KINDS]
+        is_retained = any(to.kind == RETAINED for to in routed)
+        if is_retained and not self._rows.is_spread:
+            return [subscribers_at(CENTRAL, vhost)]
+        if is_retained or (routed and (vhost, session.user, session.client_id) in self._at_central):
+            return [Binding(vhost, "", RETAINED, session.client_id)]
+        return routed
+
+    def _send_to(self, to: Binding, user: str, message: Message, receipt: int) -> Work[None]:
+        """Forward a message, unless it is for this hub. Raises HUB_FULL."""
+        if to.kind not in HUB_KINDS or hub_of(to) != self._rows.hub:
+            self._add(Forward(to.vhost, *to[2:4], user, message, receipt))
+            return
+        position = self._rows.position + 1 if to.kind == RETAINED else message.position
+        yield from self._subscriptions.publish(
+            to.vhost, user, message.record, "refuse" if receipt else "drop", position=position
+        )
+        if to.kind == RETAINED:
+            message.position = position
+            yield from self._pass_on(to.vhost, user, message, receipt)
+
+    def _pass_on(self, vhost: str, user: str, message: Message, receipt: int) -> Work[None]:
+        """Send a message that the central hub has taken to the other hubs that want it."""
+        routes = self._subscriptions.routes_of(vhost, opened(message.record)[0].routing_key)
+        for hub in sorted({*map(hub_of, routes)} - {CENTRAL}):
+            try:
+                yield from self._send_to(subscribers_at(hub, vhost), user, message, receipt)
+            except StreamlogError as error:
+                self._refused(subscribers_at(hub, vhost), self._receipt(receipt), error)
+
+    def _receipt(self, number: int) -> Receipt | Commit | None:
+        return found if isinstance(found := self._rows.all.get(number), Receipt | Commit) else None
+
+    def next_request(self, to: Binding) -> Work[pb.TellRequest]:
+        """Return the next batch for another hub, which recognizes it by its first forward.
+
+        The other hub's answer says how many it has taken, so a repetition may be longer.
+        """
+        request = pb.TellRequest(member=self._rows.hub + 1, batch=self.waiting[to][0].number)
+        room = BATCH_BYTES
+        for each in self.waiting[to]:
+            request.operations.add(
+                vhost=each.vhost,
+                user=each.user,
+                publish=each.message.record,
+                position=each.message.position,
+                is_will=not each.receipt,
+            )
+            yield
+            if (room := room - len(each.message.record)) <= 0 or len(
+                request.operations
+            ) == BATCH_RECORDS:
+                break
+        return request
 
     def next_batch(self, to: Binding, stamp: Stamp) -> Work[list[Forward]]:
         """Return the batch that a former hub has left, or else a new one with this stamp."""
@@ -227,15 +296,25 @@ class Forwards:
                 break
         return batch
 
-    def finish_batch(self, to: Binding, count: int, refusals: Refusals) -> Work[bool]:
+    def finish_batch(
+        self, to: Binding, count: int, refusals: Refusals, position: int = 0
+    ) -> Work[bool]:
         """Delete the forwards of a batch, and return whether the destination has more."""
         for index in range(count):
-            self._rows.delete(row := self.waiting[to].popleft())
-            self.memory.give(row.user, row.message.size_bytes)
-            found = self._rows.all.get(row.receipt)
-            receipt = found if isinstance(found, Receipt | Commit) else None
+            receipt = self._receipt((row := self.waiting[to].popleft()).receipt)
             if index in refusals:
-                self._refused(to, receipt, refusals[index])
+                self._refused(
+                    Binding(row.vhost, "", row.kind, row.destination), receipt, refusals[index]
+                )
+            elif row.kind == RETAINED:
+                row.message.position = position
+                yield from self._pass_on(row.vhost, row.user, row.message, row.receipt)
+            if row.kind == RETAINED:
+                self._at_central[name := (row.vhost, row.user, row.destination)] -= 1
+                if not self._at_central[name]:
+                    del self._at_central[name]
+            self._rows.delete(row)
+            self.memory.give(row.user, row.message.size_bytes)
             if receipt:
                 receipt.forwards -= 1
             if isinstance(receipt, Receipt):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import deque
 from typing import Final, NamedTuple
 
-from streamlog.messaging.hub.uplink import DELIVERY_BYTES, Message, Uplink
+from streamlog.messaging.hub.uplink import DELIVERY_BYTES, Message, Uplinks
 from streamlog.messaging.v1 import hub_pb2 as pb
 
 INBOX_BYTES_MAX: Final = 32 << 20
@@ -28,20 +28,22 @@ class Delivery(NamedTuple):
 class Inbox:
     """The deliveries of one connection, in order."""
 
-    __slots__ = ("_last_copy", "_size_bytes", "_uplink", "deliveries")
+    __slots__ = ("_last_copies", "_size_bytes", "_uplinks", "deliveries")
 
-    def __init__(self, uplink: Uplink) -> None:
-        self._uplink, self._last_copy, self._size_bytes = uplink, 0, 0
+    def __init__(self, uplinks: Uplinks) -> None:
+        self._uplinks, self._size_bytes = uplinks, 0
+        self._last_copies = [0, 0]
+        """The last copy from the central hub, and the last one from another hub."""
         self.deliveries: deque[Delivery] = deque()
 
-    def put(self, notice: pb.Notice, message: Message | None) -> bool:
+    def put(self, hub: int, notice: pb.Notice, message: Message | None) -> bool:
         """Add a delivery unless it has come before. Return False if it was dropped for lack of room."""
         if copy := notice.copy:
-            if copy <= self._last_copy:
+            if copy <= self._last_copies[hub > 0]:
                 return True
-            self._last_copy = copy
+            self._last_copies[hub > 0] = copy
         elif self._size_bytes > BEHIND_BYTES and (
-            self._size_bytes > INBOX_BYTES_MAX or self._uplink.untaken_bytes > NODE_BYTES_MAX
+            self._size_bytes > INBOX_BYTES_MAX or self._uplinks.untaken_bytes > NODE_BYTES_MAX
         ):
             return False
         flags = notice.retain, notice.is_repeated, tuple(notice.identifiers[:])
@@ -58,4 +60,4 @@ class Inbox:
     def _count(self, message: Message | None, sign: int) -> None:
         if message:
             self._size_bytes += sign * (DELIVERY_BYTES + message.size_bytes)
-            self._uplink.untaken_bytes += message.count_holder(sign)
+            self._uplinks.untaken_bytes += message.count_holder(sign)

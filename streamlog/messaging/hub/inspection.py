@@ -1,4 +1,4 @@
-"""Lists and deletes the hub's sessions and retained messages for operators.
+"""Lists and deletes the hubs' sessions and retained messages for operators.
 
 A list reads the hub's memory beside its rounds, so it may show a change that is not committed yet.
 Each entry comes with a *place*, after which a later call can continue.
@@ -7,21 +7,23 @@ Each entry comes with a *place*, after which a later call can continue.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Sequence
 from itertools import islice, takewhile
 from typing import Any, Final
 
 from sortedcontainers import SortedDict
 
 from streamlog.messaging.catalog.topology import Topology
+from streamlog.messaging.hub.directory import hub_of
 from streamlog.messaging.hub.leader import Hub
 from streamlog.messaging.hub.rows import Group, Retained, Session, Work
 from streamlog.messaging.hub.sessions import NEVER, Sessions
 from streamlog.model.access.topic_filters import covers
 from streamlog.model.errors import StreamlogError
-from streamlog.model.messaging.entries import Member, key_of
+from streamlog.model.internal_topics import MESSAGING, SESSIONS
+from streamlog.model.messaging.entries import SUBSCRIBERS, Binding, Member, key_of
 from streamlog.model.messaging.envelope import Envelope
-from streamlog.model.messaging.mqtt_topics import filter_of_pattern, topic_of_key
+from streamlog.model.messaging.mqtt_topics import filter_of_pattern, pattern_of_filter, topic_of_key
 from streamlog.model.shares import Shares
 from streamlog.model.text import counted, duration_text
 from streamlog.v1 import mqtt_service_pb2 as pb
@@ -54,13 +56,13 @@ def totals(hub: Hub, now_ms: float) -> pb.DescribeMqttResponse:
     """Summarize the hub. `now_ms` is a monotonic time."""
     state, limits = hub.state, limits_of(hub.state)
     stuck = (
-        f"the {to.kind} {to.destination!r} has not stored {counted(len(waiting), 'MQTT message')}"
+        f"{_name_of(to)} has not stored {counted(len(waiting), 'MQTT message')}"
         f" for {duration_text(waited_ms)}"
         for to, waiting in state.forwards.waiting.items()
         if (waited_ms := int(now_ms - hub.sending_since_ms.get(to, now_ms))) >= STUCK_MS
     )
     return pb.DescribeMqttResponse(
-        sessions=sum(map(len, state.by_vhost.values())),
+        sessions=state.count,
         retained=sum(map(len, state.retained.by_vhost.values())),
         used={name: each.used for name, each in limits.items()},
         limits={name: each.limit for name, each in limits.items()},
@@ -69,7 +71,55 @@ def totals(hub: Hub, now_ms: float) -> pb.DescribeMqttResponse:
     )
 
 
+def _name_of(to: Binding) -> str:
+    if to.kind != SUBSCRIBERS:
+        return f"the {to.kind} {to.destination!r}"
+    return f"{SESSIONS}/{hub_of(to) - 1}" if hub_of(to) else f"{MESSAGING}/0"
+
+
+def joined_totals(parts: Sequence[pb.DescribeMqttResponse]) -> pb.DescribeMqttResponse:
+    """Combine the totals of several hubs. Each limit is that of one hub, so the fullest counts."""
+    return pb.DescribeMqttResponse(
+        sessions=sum(each.sessions for each in parts),
+        retained=sum(each.retained for each in parts),
+        used={name: max(each.used[name] for each in parts) for name in sorted(parts[0].used)},
+        limits=dict(sorted(parts[0].limits.items())),
+        unforwarded=sum(each.unforwarded for each in parts),
+        problems=[problem for each in parts for problem in each.problems][:PROBLEMS_MAX],
+    )
+
+
 # Sessions.
+
+
+def place_of(summary: pb.MqttSessionSummary) -> Place:
+    """Return the place with which `sessions` yields a summary."""
+    if summary.state != _SHARED:
+        return _SESSIONS, summary.vhost, summary.user, summary.client_id
+    _, name, topic_filter = summary.client_id.split("/", 2)
+    return _SHARED, summary.vhost, pattern_of_filter(topic_filter), name
+
+
+async def joined_sessions(
+    pages: Sequence[pb.ListMqttSessionsResponse],
+) -> AsyncIterator[tuple[Place, pb.MqttSessionSummary]]:
+    """Merge one page of each hub, as far as all of them reach. The central hub's comes first."""
+    end = min([place_of(each.sessions[-1]) for each in pages if each.next_page_token], default=None)
+    found: dict[Place, pb.MqttSessionSummary] = {}
+    for page in pages:
+        for each in page.sessions:
+            if guest := found.get(place := place_of(each)):
+                each.subscriptions.extend(guest.subscriptions)
+                each.waiting, each.in_flight = (
+                    each.waiting + guest.waiting,
+                    each.in_flight + guest.in_flight,
+                )
+                each.size_bytes += guest.size_bytes
+            found[place] = each
+        await asyncio.sleep(0)
+    for place in sorted(found):
+        if end is None or place <= end:
+            yield place, found[place]
 
 
 async def sessions(

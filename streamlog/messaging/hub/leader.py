@@ -1,4 +1,4 @@
-"""Runs the hub in rounds, for as long as this node leads `__messaging`.
+"""Runs one hub in rounds, for as long as this node leads its partition.
 
 A round does the waiting work, commits the changed rows as one record, and then releases the answers
 and the notices. Work that arrives meanwhile shares the next round.
@@ -11,7 +11,10 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
+from collections.abc import Callable, Coroutine, Iterable, Sequence
 from contextlib import suppress
+from functools import partial
+from itertools import count
 from typing import Any, Final
 
 from replication.errors import ReplicationError, invariant
@@ -21,17 +24,21 @@ from streamlog.messaging.catalog.leader import CatalogReplica, log_failure
 from streamlog.messaging.catalog.mirror import Mirror
 from streamlog.messaging.catalog.router import DELAY
 from streamlog.messaging.destinations import Destinations
-from streamlog.messaging.hub.rows import ResultT, Work
+from streamlog.messaging.hub.audiences import HUB_MEMBERS
+from streamlog.messaging.hub.directory import CENTRAL, hub_of
+from streamlog.messaging.hub.rows import ResultT, Session, Work
 from streamlog.messaging.hub.sessions import Sessions
 from streamlog.messaging.hub.spill import MailboxLog, Spill
 from streamlog.messaging.hub.subscriptions import Surroundings
+from streamlog.messaging.hub.uplink import Uplinks
 from streamlog.messaging.outlets import Epochs, Refusals, may_pass
 from streamlog.messaging.v1 import catalog_pb2
 from streamlog.messaging.v1 import hub_pb2 as pb
 from streamlog.messaging.waiting import Changes
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.messaging.entries import SUBSCRIBERS, Binding, Member
+from streamlog.model.messaging.entries import SUBSCRIBERS, Binding
 from streamlog.partitions.leader_calls import unavailable
+from streamlog.serving.error_mapping import from_proto
 
 TURN_STEPS: Final = 500
 """The event loop gets a turn after this many steps of work."""
@@ -57,23 +64,28 @@ class Hub:
         replica: CatalogReplica,
         mirror: Mirror,
         destinations: Destinations,
+        uplinks: Uplinks,
         epochs: Epochs,
         clock: Clock,
         log: MailboxLog,
         node: Surroundings,
     ) -> None:
-        self.state, self._replica, self.catalog = state, replica, replica.leading()
-        self._mirror, self._destinations = mirror, destinations
+        self.state, self.number, self._replica = state, replica.hub, replica
+        self._catalog, self._term = replica.leading(), replica.term
+        self._mirror, self._destinations, self._uplinks = mirror, destinations, uplinks
         self._epochs, self._clock = epochs, clock
         self._routes, self._tasks = state.subscriptions.routes, TaskOwner(log_failure)
         self._jobs: deque[tuple[Work[Any], asyncio.Future[Any]]] = deque()
         self.changes, self._steps, self._has_ended = Changes(), 0, False
-        self._node, self.spill = node, Spill(self, log, node.check_disk)
+        self._node, self.spill = node, Spill(self, log, partial(node.check_disk, self.number))
         self.sending_since_ms: dict[Binding, float] = {}
         """When the current batch of forwards began, for each destination that has one."""
         self.deleted_vhosts: dict[str, None] = {}
         self.deleted_users: dict[str, None] = {}
         """The next round begins by deleting what these have left, even if they exist again."""
+        self.ended_guests: dict[Session, None] = {}
+        self.knows_users = False
+        """Whether the node's metadata has caught up since this hub began."""
 
     async def do(self, work: Work[ResultT], *, confirms: bool = False) -> ResultT:
         """Do work on `state` in the next round, and return its result once that is committed.
@@ -94,7 +106,7 @@ class Hub:
         return (yield from work)
 
     async def tell(self, request: pb.TellRequest) -> pb.TellResponse:
-        """Apply a node's batch of operations."""
+        """Apply a batch of operations from a node or another hub."""
         self._check_member(request.member)
         await self.spill.keep_up()
         return await self.do(self.state.tell(request, self._is_full))
@@ -113,7 +125,7 @@ class Hub:
         return audience.take()
 
     def _check_member(self, member: int) -> None:
-        if not self._replica.state.has(Member(member)):
+        if member not in HUB_MEMBERS and not self._mirror.has_member(member):
             raise unavailable("the node is not a member of the messaging catalog")
 
     def _check_running(self) -> None:
@@ -122,12 +134,14 @@ class Hub:
 
     # The rounds.
 
-    async def run(self) -> None:
-        """Run rounds until this is cancelled. The mirror must be current."""
+    async def run(self, duties: Iterable[Callable[[Hub], Coroutine[Any, Any, None]]]) -> None:
+        """Run rounds and duties until this is cancelled. The mirror must be current."""
         self._take_over_routes()
         self._tasks.start(self._change_routes(), "routes of the hub")
         for duty in self.spill.duties():
             self._tasks.start(duty, "the hub's messages on disk")
+        for each in duties:
+            self._tasks.start(each(self), "a duty of the hub")
         try:
             while True:
                 is_idle = not (
@@ -149,7 +163,7 @@ class Hub:
         state.mailboxes.limit_bytes, state.mailboxes.refuses, self.spill.is_enabled = limits
         await self._drive(self._tidy())
         self._steps = state.rows.changed_bytes = 0  # The clients get their turn in any case.
-        while len(results) < len(self._jobs) and not self._is_full():
+        while len(results) < len(self._jobs) and not self._is_full() and self._mirror.is_current:
             work, done = self._jobs[len(results)]
             results.append(None if done.done() else await self._drive(work))
         change = await self._drive(state.rows.take_change())
@@ -159,7 +173,9 @@ class Hub:
             audience.committed()
         self._answer(results)
         while state.forwards.unserved:
-            self._tasks.start(self._forward(state.forwards.unserved.pop()), "forwards of the hub")
+            to = state.forwards.unserved.pop()
+            forward = self._forward_to_hub if to.kind == SUBSCRIBERS else self._forward
+            self._tasks.start(forward(to), "forwards of the hub")
         self.changes.notify()
 
     def _is_full(self) -> bool:
@@ -206,8 +222,12 @@ class Hub:
             yield from state.remove_vhost(vhost)
         while self.deleted_users:
             yield from state.remove_user(self.deleted_users.popitem()[0])
-        for member in list(state.audiences):
-            if not self._replica.state.has(Member(member)):
+        while self.ended_guests:
+            if (guest := self.ended_guests.popitem()[0]) in state.guests:
+                yield from state.end(guest, unavailable("the session has ended"))
+        state.subscriptions.watches.tidy()
+        for member, audience in list(state.audiences.items()):
+            if not (audience.is_hub or self._mirror.has_member(member)):
                 yield from state.remove_member(member, self._is_full)
         while not self._is_full() and (row := state.rows.take_due()):
             yield from state.expire(row)
@@ -220,22 +240,59 @@ class Hub:
             key for vhost in topology.vhosts for key in topology.children(SUBSCRIBERS, vhost, "")
         ]
         entries = map(topology.entries.get, keys)
-        known = {(each.vhost, each.key): None for each in entries if isinstance(each, Binding)}
+        own = [
+            each for each in entries if isinstance(each, Binding) and hub_of(each) == self.number
+        ]
+        known = {(each.vhost, each.key): None for each in own}
         self._routes.review([each for each in known if each not in used], self._clock.wall_ms())
         self._routes.wanted |= {each: "" for each in used if each not in known}
 
     async def _change_routes(self) -> None:
-        while True:
+        for turn in count(step=2):
             await self.changes.until(lambda: self._routes.has_commands)
             try:
-                outcomes = await self.catalog.apply(commands := self._routes.commands())
+                errors = await self._apply(commands := self._routes.commands(), turn)
             except StreamlogError:
                 await asyncio.sleep(RETRY_S)
                 continue
+            for command, error in zip(commands, errors, strict=True):
+                refusal = error if isinstance(error, StreamlogError) else None
+                self._routes.report(*command, refusal, self._clock.wall_ms())
+
+    async def _apply(
+        self, commands: list[tuple[catalog_pb2.Action, Binding]], turn: int
+    ) -> Sequence[object]:
+        """Change routes, so that neither a deposed hub nor a late command removes one that is needed."""
+        if self.number == CENTRAL:  # It shares its term with the catalog.
+            outcomes = await self._catalog.apply(commands)
             await self._mirror.reach(self._replica.state.version)
-            for command, outcome in zip(commands, outcomes, strict=True):
-                error = outcome if isinstance(outcome, StreamlogError) else None
-                self._routes.report(*command, error, self._clock.wall_ms())
+            return outcomes
+
+        async def apply(action: catalog_pb2.Action, binding: Binding) -> object:
+            stamp = self._term, turn + (action == catalog_pb2.ACTION_DECLARE)
+            try:
+                return await self._mirror.execute(action, binding._replace(stamp=stamp))
+            except StreamlogError as error:
+                return error
+
+        return await asyncio.gather(*[apply(*each) for each in commands])
+
+    async def _forward_to_hub(self, to: Binding) -> None:
+        forwards, uplink = self.state.forwards, self._uplinks[hub_of(to)]
+
+        def finish(answer: pb.TellResponse) -> Work[pb.TellRequest | None]:
+            refusals = {each.index: from_proto(each.error) for each in answer.results}
+            if (yield from forwards.finish_batch(to, answer.taken, refusals, answer.position)):
+                return (yield from forwards.next_request(to))
+            return None
+
+        with suppress(StreamlogError):  # The hub has ended.
+            request: pb.TellRequest | None = await self.do(forwards.next_request(to))
+            while request:
+                self.sending_since_ms[to] = self._clock.monotonic_ms()
+                answer = await uplink.insist(request)
+                del self.sending_since_ms[to]
+                request = await self.do(finish(answer))
 
     async def _forward(self, to: Binding) -> None:
         forwards, destinations, has_more = self.state.forwards, self._destinations, True

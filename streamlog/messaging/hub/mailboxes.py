@@ -36,6 +36,8 @@ CURRENT_BYTES_MAX: Final = 64 << 20
 IN_FLIGHT_MAX: Final = 1_000
 IN_FLIGHT_BYTES_MAX: Final = 2 << 20
 PACKET_IDS: Final = 65_535
+GUEST_IDS: Final = range(60_001, PACKET_IDS + 1)
+"""The packet ids of a guest's deliveries. Its session at another hub uses the lower ones."""
 
 
 class Surroundings(Protocol):
@@ -54,6 +56,7 @@ class Mailboxes:
     def __init__(self, rows: Rows, audiences: Audiences, node: Surroundings) -> None:
         self._rows, self._audiences, self._node = rows, audiences, node
         self._is_allowed, self.memory = node.may_take, Shares(MEMORY_BYTES_MAX)
+        self._packet_ids = range(1, GUEST_IDS.start if rows.hub else PACKET_IDS + 1)
         self.limit_bytes, self.refuses = 1 << 62, True
         """The limit of one mailbox, and whether a full one refuses messages instead of dropping."""
         self.with_messages: dict[Mailbox, None] = {}
@@ -275,9 +278,10 @@ class Mailboxes:
                 return
             # Starting at 1 again would often reuse an id that the client has just seen.
             last = copy.number if session.last_packet_id is None else session.last_packet_id
-            copy.packet_id = last % PACKET_IDS + 1
+            ids = GUEST_IDS if session.guest_key and not self._rows.hub else self._packet_ids
+            copy.packet_id = ids[(last + 1 - ids.start) % len(ids)]
             while copy.packet_id in session.by_packet_id:
-                copy.packet_id = copy.packet_id % PACKET_IDS + 1
+                copy.packet_id = ids[(copy.packet_id + 1 - ids.start) % len(ids)]
             session.by_packet_id[copy.packet_id], session.last_packet_id = copy, copy.packet_id
             self._rows.remind(copy, 0)  # A delivery that has begun does not expire.
             self._rows.save(copy)

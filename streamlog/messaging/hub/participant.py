@@ -1,4 +1,4 @@
-"""Makes the hub a part of transactions, for the destinations that have no log of their own (ADR 74)."""
+"""Makes the hubs a part of transactions, for the destinations that have no log of their own (ADR 74)."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from streamlog.messaging.hub.seat import Seat
 from streamlog.messaging.v1 import hub_pb2 as pb
 from streamlog.model.errors import StreamlogError
-from streamlog.model.internal_topics import MESSAGING
+from streamlog.model.internal_topics import MESSAGING, SESSIONS
 from streamlog.partitions.leader_calls import LeaderCalls
 from streamlog.partitions.partition import Partition
 from streamlog.transactions.markers import Unfinished
@@ -16,15 +16,15 @@ from streamlog.transactions.v1.transactions_pb2 import MarkerRequest
 
 
 class HubParticipant:
-    """Passes staged messages and markers to the hub, in the order of their arrival."""
+    """Passes staged messages and markers to a hub, in the order of their arrival."""
 
     def __init__(self, seat: Seat, calls: LeaderCalls, transactions: OwnTransactions) -> None:
         self._seat, self._transactions = seat, transactions
-        transactions.participants[MESSAGING] = self
+        transactions.participants[MESSAGING] = transactions.participants[SESSIONS] = self
         calls.register("StageAtHub", pb.StageRequest, self._stage)
 
     async def _stage(self, at: Partition, request: pb.StageRequest) -> pb.Result:
-        hub = self._seat.running()
+        hub = self._seat.running(at)
         serial = await self._transactions.join(at, request.writer)
         outcome = await hub.do(hub.state.forwards.stage(request, serial), confirms=True)
         if isinstance(outcome, StreamlogError):
@@ -32,12 +32,13 @@ class HubParticipant:
         return pb.Result(number=outcome)
 
     async def end(self, at: Partition, marker: MarkerRequest) -> None:
-        del at
-        hub = self._seat.running()
+        hub = self._seat.running(at)
         work = hub.state.forwards.end(marker.producer_id, marker.serial, commit=marker.committed)
         await hub.do(work, confirms=True)
 
     def unfinished(self) -> Iterator[Unfinished]:
-        if (hub := self._seat.hub) and (topic := self._seat.topic.known):
+        for hub in self._seat.hubs.values():
+            at = self._seat.directory.known_partition_of(hub.number)
+            assert at is not None
             for producer_id, (name, row) in hub.state.forwards.staged.items():
-                yield Unfinished((topic.topic_id, 0), name, producer_id, row.serial)
+                yield Unfinished(at, name, producer_id, row.serial)

@@ -7,11 +7,13 @@ from typing import Final
 
 from sortedcontainers import SortedDict
 
-from streamlog.messaging.hub.rows import Retained, Rows
+from streamlog.messaging.hub.rows import Retained, Rows, Work
+from streamlog.messaging.v1 import hub_pb2 as pb
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.shares import Shares
 
 RETAINED_BYTES_MAX: Final = 64 << 20
+PAGE_BYTES: Final = 256 << 10
 
 
 class RetainedMessages:
@@ -57,29 +59,44 @@ class RetainedMessages:
         self.memory.give(row.user, row.message.size_bytes)
         self._rows.delete(row)
 
-    def matching(self, vhost: str, pattern: str) -> Iterator[Retained | None]:
+    def matching(self, vhost: str, pattern: str, after: str = "") -> Iterator[Retained | None]:
         """Yield the messages that match, and None for each step that finds nothing.
 
-        Only the last word of the pattern may be `#`.
+        Only the last word of the pattern may be `#`. `after` is a key in the form of the index.
         """
         if index := self.by_vhost.get(vhost):
-            yield from _below(index, ".", pattern.split("."))
+            yield from _below(index, ".", pattern.split("."), after)
+
+    def page(self, request: pb.ReadRetainedRequest) -> Work[pb.RetainedPage]:
+        """Return the next messages for a new subscription at another hub."""
+        page, room = pb.RetainedPage(position=self._rows.position), PAGE_BYTES
+        for each in self.matching(request.vhost, request.pattern, request.after):
+            yield
+            if each is None:
+                continue
+            if room <= 0:
+                page.after = f".{page.rows[-1].key}."
+                break
+            message, room = each.message, room - each.message.size_bytes
+            page.messages.add(record=message.record, expires_at_ms=message.expires_at_ms)
+            page.rows.add(key=each.key, qos=each.qos, message=message.number)
+        return page
 
 
 def _below(
-    index: SortedDict[str, Retained], prefix: str, words: list[str]
+    index: SortedDict[str, Retained], prefix: str, words: list[str], after: str
 ) -> Iterator[Retained | None]:
     end = prefix[:-1] + "/"
     if not words:
-        yield index.get(prefix)
+        yield index.get(prefix) if prefix > after else None
     elif words[0] == "#":
-        yield from map(index.get, index.irange(prefix, end, (True, False)))
+        yield from map(index.get, index.irange(max(prefix, after + "\0"), end, (True, False)))
     elif words[0] != "*":
-        yield from _below(index, f"{prefix}{words[0]}.", words[1:])
+        yield from _below(index, f"{prefix}{words[0]}.", words[1:], after)
     else:
-        start = prefix
+        start = max(prefix, after)
         while key := next(index.irange(start, end, (False, False)), None):
             level = key[: key.index(".", len(prefix))]
-            yield from _below(index, level + ".", words[1:])
+            yield from _below(index, level + ".", words[1:], after)
             yield None
             start = level + "/"

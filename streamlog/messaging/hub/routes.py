@@ -1,4 +1,4 @@
-"""Decides which bindings the catalog needs, so that publishers send a message to the hub.
+"""Decides which bindings the catalog needs, so that publishers send a message to this hub.
 
 A *route* is the binding for one pattern, whatever the number of its subscriptions.
 
@@ -13,10 +13,11 @@ from collections.abc import Collection, Iterable
 from itertools import islice
 from typing import Final
 
+from streamlog.messaging.hub.directory import subscribers_at
 from streamlog.messaging.v1 import catalog_pb2 as pb
 from streamlog.messaging.waiting import is_temporary
 from streamlog.model.errors import StreamlogError
-from streamlog.model.messaging.entries import SUBSCRIBERS, Binding
+from streamlog.model.messaging.entries import Binding
 from streamlog.model.messaging.names import TOPIC_EXCHANGE
 from streamlog.partitions.leader_calls import unavailable
 
@@ -32,8 +33,8 @@ Route = tuple[str, str]
 class Routes:
     """The routes that exist, and those that are to be declared or deleted."""
 
-    def __init__(self, used: Collection[Route]) -> None:
-        self._used = used
+    def __init__(self, hub: int, used: Collection[Route]) -> None:
+        self._used, self._binding = used, subscribers_at(hub)._replace(source=TOPIC_EXCHANGE)
         self._declared: dict[Route, StreamlogError | None] = {}
         """The routes that every node has, and those that the catalog has lately refused."""
         self._unused: OrderedDict[Route, int] = OrderedDict()
@@ -85,7 +86,7 @@ class Routes:
         deleted = [(pb.ACTION_DELETE, each, "") for each in islice(self._unwanted, COMMANDS_MAX)]
         wanted = [(pb.ACTION_DECLARE, *each) for each in islice(self.wanted.items(), COMMANDS_MAX)]
         return [
-            (action, Binding(vhost, TOPIC_EXCHANGE, SUBSCRIBERS, "", pattern, owner=user))
+            (action, self._binding._replace(vhost=vhost, key=pattern, owner=user))
             for action, (vhost, pattern), user in deleted + wanted
         ]
 

@@ -47,6 +47,8 @@ class Message(Row):
     """Where it was last written to `__mailboxes`, if this hub knows that."""
     is_counted: bool = False
     """Whether a chunk counts that record among its `disk_bytes`."""
+    position: int = 0
+    """Where the central hub took it, if it has passed there and this hub knows that."""
 
     @property
     def size_bytes(self) -> int:
@@ -83,6 +85,8 @@ class Session(Mailbox):
     receive_max: int = 0
     will: bytes = b""
     will_delay_s: int = 0
+    guest_key: int = 0
+    ticket: int = 0
     subscriptions: dict[tuple[str, str], Subscription] = field(default_factory=dict)
     groups: dict[Group, Subscription] = field(default_factory=dict)
     receipts: dict[int, Receipt] = field(default_factory=dict)
@@ -116,6 +120,8 @@ class Subscription(Row):
     no_local: bool
     retain_as_published: bool
     identifier: int
+    since: int = 0
+    """Its retained messages have included the effects of all messages up to this position."""
 
     @property
     def identifiers(self) -> tuple[int, ...]:
@@ -181,7 +187,7 @@ class Receipt(Row):
 
 @dataclass(slots=True, eq=False)
 class Forward(Row):
-    """A message that a topic or a queue has yet to store."""
+    """A message that a topic, a queue or another hub has yet to store."""
 
     vhost: str
     kind: str
@@ -194,7 +200,7 @@ class Forward(Row):
 
 @dataclass(slots=True, eq=False)
 class Sender(Row):
-    """A node's last batch, and the response to it."""
+    """The last batch of a node or of another hub, and the response to it."""
 
     member: int
     batch: int = 0
@@ -213,6 +219,13 @@ class Commit(Row):
     forwards: int = 0
 
 
+@dataclass(slots=True, eq=False)
+class Spread(Row):
+    """The fact that this hub is one of several."""
+
+    hub: int
+
+
 _KINDS: Final = (
     Message,
     Session,
@@ -225,6 +238,7 @@ _KINDS: Final = (
     Forward,
     Sender,
     Commit,
+    Spread,
 )
 _CLASSES: Final[dict[str, Any]] = {each.__name__.lower(): each for each in _KINDS}
 _FIELDS: Final = {
@@ -244,7 +258,8 @@ _REFERENCES: Final = ("session", "mailbox", "message")
 class Rows:
     """All rows by their numbers, with the changes that are not committed yet."""
 
-    def __init__(self, stored: Stored, number_min: int = 0, now_ms: int = 0) -> None:
+    def __init__(self, stored: Stored, number_min: int = 0, now_ms: int = 0, hub: int = 0) -> None:
+        self.hub = hub
         self.all: dict[int, Row] = {}
         for number, data in stored.sorted_rows():
             self.all[number] = self._decoded(number, data)
@@ -254,6 +269,23 @@ class Rows:
         self.edits = self.changed_bytes = 0
         self.now_ms = now_ms
         """The time of the current round."""
+        self.is_spread = any(isinstance(each, Spread) for each in self.all.values())
+
+    @property
+    def position(self) -> int:
+        """A number that rises with each new row and with each round that changes a row."""
+        return self._last_number
+
+    def next_ticket(self) -> int:
+        """Return a number that is higher than all before it. The round must change a row."""
+        self._last_number += 1
+        return self._last_number
+
+    def spread(self) -> None:
+        """Store that this hub is one of several."""
+        if not self.is_spread:
+            self.is_spread = True
+            self.save(Spread(self.hub))
 
     def save(self, row: Row) -> None:
         """Store a new or changed row, as it will be at the end of the round."""

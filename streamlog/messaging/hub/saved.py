@@ -1,7 +1,10 @@
-"""Saves persistent sessions and retained messages for a backup, and adds them to a running hub.
+"""Saves persistent sessions and retained messages for a backup, and adds them to running hubs.
 
 Packet ids and wills are not saved. Clients have moved on since the backup, so an old packet id would
 make a new message look like a repetition.
+
+A saved guest is merged with its session, and a restore divides each session again. So a backup does
+not depend on the number of hubs.
 
 Invariant: a restore changes no session, group or retained message that clients have made.
 Invariant: restoring a piece again has no effect, because each mailbox remembers its last message.
@@ -11,22 +14,27 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
+from copy import deepcopy
 from typing import Final
 
 from streamlog.messaging.catalog.state import Stored
+from streamlog.messaging.hub.directory import CENTRAL, Directory
 from streamlog.messaging.hub.leader import Hub
 from streamlog.messaging.hub.rows import Copy, Group, Message, Retained, Session, Subscription, Work
-from streamlog.messaging.hub.sessions import Sessions
-from streamlog.messaging.v1.rows_pb2 import Row
+from streamlog.messaging.hub.sessions import NEVER, Sessions
+from streamlog.messaging.v1.rows_pb2 import Row, SessionRow
 from streamlog.messaging.v1.saved_pb2 import SavedCopy, SavedPiece
 from streamlog.messaging.waiting import retrying
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.mqtt_topics import filter_of_pattern, pattern_of_filter
+from streamlog.partitions.leader_calls import unavailable
 from streamlog.serving.error_mapping import parse
 from streamlog.v1.record_pb2 import Record
 
 COPIES_PER_PIECE: Final = 10_000
 """A message with more copies is saved several times, so that each piece fits into a request."""
+RESTORED_KEY: Final = 1 << 62
+"""The guest key of restored sessions. No hub issues it."""
 
 _Mailboxes = dict[int, tuple[tuple[str, str, str], bool]]
 
@@ -47,15 +55,20 @@ def saved_pieces(stored: Stored) -> Iterator[SavedPiece | None]:
                 roots[row.WhichOneof("kind")][number] = data
             yield None
     mailboxes: _Mailboxes = {}
+    hub = max(
+        [Row.FromString(each).spread.hub for each in roots["spread"].values()], default=CENTRAL
+    )
     for number, data in roots["group"].items():
         group = Row.FromString(data).group
         mailboxes[number] = (group.vhost, group.pattern, group.name), True
         yield None
     for number, data in roots["session"].items():
         if (session := Row.FromString(data).session).expiry_s:
-            mailboxes[number] = (session.vhost, session.user, session.client_id), False
-            kept = ("vhost", "user", "client_id", "roles", "expiry_s")
+            if hub or not session.guest_key:
+                mailboxes[number] = _name_of(session), False
+            kept = ("vhost", "user", "client_id", "roles", "expiry_s", "guest_key")
             yield SavedPiece(
+                hub=hub,
                 session={name: getattr(session, name) for name in kept},
                 subscriptions=[Row.FromString(each).subscription for each in children[number]],
             )
@@ -65,7 +78,7 @@ def saved_pieces(stored: Stored) -> Iterator[SavedPiece | None]:
             chunk = Row.FromString(roots["chunk"][number]).chunk
             if to := mailboxes.get(chunk.mailbox):
                 copy = SavedCopy(mailbox=to[0], is_shared=to[1], qos=1)
-                yield SavedPiece(chunk=chunk, number=number, copies=[copy])
+                yield SavedPiece(chunk=chunk, number=number, copies=[copy], hub=hub)
             continue
         piece = SavedPiece(message=Row.FromString(roots["message"][number]).message, number=number)
         yield from _with_holders(piece, children[number], mailboxes)
@@ -78,7 +91,7 @@ def _with_holders(
         if len(piece.copies) == COPIES_PER_PIECE:
             yield piece
             piece = SavedPiece(message=piece.message, number=piece.number)
-        # A message that a session without persistence has taken from a group returns there.
+        # A message that a guest or a session without persistence has taken from a group returns there.
         copy = row.copy
         to = mailboxes.get(copy.mailbox) or mailboxes.get(copy.origin)
         if row.HasField("retained"):
@@ -90,12 +103,58 @@ def _with_holders(
     yield piece if piece.copies or piece.HasField("retained") else None
 
 
+def _name_of(session: SessionRow) -> tuple[str, str, str]:
+    return session.vhost, session.user, session.client_id
+
+
 # Restoring.
+
+
+def merged(pieces: Sequence[SavedPiece]) -> list[SavedPiece]:
+    """Return the pieces of all hubs, sessions first. A session keeps its key if its guest is missing."""
+    sessions = [each for each in pieces if each.HasField("session")]
+    guests = {_name_of(e.session): e for e in sessions if e.session.guest_key and not e.hub}
+    sessions = [deepcopy(each) for each in sessions if each.hub or not each.session.guest_key]
+    for each in sessions:
+        guest = guests.get(_name_of(each.session))
+        if guest and guest.session.guest_key == each.session.guest_key:
+            each.subscriptions.extend(guest.subscriptions)
+            each.session.guest_key = 0
+    return [*sessions, *(each for each in pieces if not each.HasField("session"))]
+
+
+def divided(pieces: Sequence[SavedPiece], directory: Directory) -> dict[int, list[SavedPiece]]:
+    """Return each hub's share of merged pieces, with the central hub last. Raises INVALID_REQUEST."""
+    shares: dict[int, list[SavedPiece]] = defaultdict(list)
+
+    def hub_for(copy: SavedCopy) -> int:
+        return CENTRAL if copy.is_shared else directory.home_of(*copy.mailbox)
+
+    for piece in pieces:
+        for part in (piece, *piece.backlog):
+            _check(part)
+        if piece.HasField("session"):
+            home, session = directory.home_of(*_name_of(piece.session)), deepcopy(piece.session)
+            shared = [each for each in piece.subscriptions if home and each.group]
+            own = [each for each in piece.subscriptions if not (home and each.group)]
+            session.guest_key = RESTORED_KEY if shared else 0
+            shares[home].append(SavedPiece(session=session, subscriptions=own))
+            if shared:
+                session.expiry_s = NEVER
+                shares[CENTRAL].append(SavedPiece(session=session, subscriptions=shared))
+            continue
+        for hub in sorted({*map(hub_for, piece.copies), *[CENTRAL] * piece.HasField("retained")}):
+            shares[hub].append(share := deepcopy(piece))
+            del share.copies[:]
+            share.copies.extend(each for each in piece.copies if hub_for(each) == hub)
+            if hub:
+                share.ClearField("retained")
+    return dict(sorted(shares.items(), reverse=True))
 
 
 async def restore_pieces(hub: Hub, pieces: Sequence[SavedPiece]) -> None:
     """Return once the pieces are committed, and every node routes to their subscriptions."""
-    for each in pieces:
+    for each in pieces:  # An older node has not checked them.
         for part in (each, *each.backlog):
             _check(part)
     await hub.spill.keep_up()
@@ -147,14 +206,20 @@ def _add_session(state: Sessions, piece: SavedPiece) -> Work[None]:
         state.rows.save(row)
         state.index(row)
 
+    if state.rows.hub or saved.guest_key:
+        state.rows.spread()
+    elif state.rows.is_spread:
+        raise unavailable("the node has yet to hear that the sessions are spread")
     for each in piece.subscriptions:
         subscriptions.routes.wanted.setdefault((vhost, each.pattern), user)
-    if (user, saved.client_id) in state.by_vhost.get(vhost, ()):
+    if state.named(saved):
         return
     if not (state.shares.fits(user) and subscriptions.shares.fits(user, len(piece.subscriptions))):
         why = f"the cluster has no room for the saved MQTT session {saved.client_id!r}"
         raise StreamlogError(Reason.HUB_FULL, why)
-    session = Session(vhost, user, restored_to=1, client_id=saved.client_id)
+    session = Session(
+        vhost, user, restored_to=1, client_id=saved.client_id, guest_key=saved.guest_key
+    )
     session.roles, session.expiry_s = tuple(saved.roles), saved.expiry_s
     session.left_at_ms = state.rows.now_ms
     add(session)

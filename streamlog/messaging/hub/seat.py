@@ -1,9 +1,11 @@
-"""Starts the hub when this node begins to lead `__messaging`, and gives it the node's services."""
+"""Starts a hub when this node begins to lead its partition, and gives it the node's services."""
 
 from __future__ import annotations
 
 import logging
-from typing import Final
+from collections.abc import Callable, Coroutine, Sequence
+from functools import cache
+from typing import Any, Final
 
 from replication.ports import Clock, Worker
 from streamlog.cluster.cluster import Cluster
@@ -17,6 +19,7 @@ from streamlog.messaging.hub.rows import Group, Mailbox, Rows, Session, Subscrip
 from streamlog.messaging.hub.sessions import Sessions
 from streamlog.messaging.hub.spill import MailboxLog
 from streamlog.messaging.hub.subscriptions import Limits
+from streamlog.messaging.hub.uplink import Uplinks
 from streamlog.messaging.outlets import Epochs
 from streamlog.messaging.v1 import hub_pb2 as pb
 from streamlog.model.cluster_version import MAILBOXES_ON_DISK
@@ -25,6 +28,7 @@ from streamlog.model.log_limit import LogLimit
 from streamlog.model.messaging.entries import Binding, Entry, Queue, VirtualHost
 from streamlog.model.settings.live import LiveSettings
 from streamlog.partitions.leader_calls import LeaderCalls, unavailable
+from streamlog.partitions.partition import Partition
 from streamlog.storage.disk_space import DiskSpace
 
 DECISIONS_MAX: Final = 200_000
@@ -35,58 +39,73 @@ _LOG = logging.getLogger(__name__)
 
 
 class Seat:
-    """The place of the hub on one node. It implements `subscriptions.Surroundings`."""
+    """The place of the hubs on one node. It implements `subscriptions.Surroundings`."""
 
     def __init__(
         self,
         cluster: Cluster,
-        replicas: CatalogReplicas,
+        replicas: Sequence[CatalogReplicas],
         calls: LeaderCalls,
         mirror: Mirror,
         destinations: Destinations,
+        uplinks: Uplinks,
         clock: Clock,
         worker: Worker,
         space: DiskSpace,
         settings: LiveSettings,
-        log: MailboxLog,
+        log_of: Callable[[int], MailboxLog],
     ) -> None:
-        self._settings, self._log = settings, log
+        self._settings, self._log_of, self._uplinks = settings, cache(log_of), uplinks
         self._cluster, self._view, self._mirror = cluster, cluster.view, mirror
         self._destinations, self._clock, self._worker = destinations, clock, worker
-        self._space, self.topic = space, replicas.topic
-        self.hub: Hub | None = None
+        self._space, self.directory = space, uplinks.directory
+        self.hubs: dict[int, Hub] = {}
+        """The hubs that run on this node, by their numbers."""
+        self.duties: list[Callable[[Hub], Coroutine[Any, Any, None]]] = []
+        """Further work that runs for as long as a hub does."""
         self._decisions: dict[tuple[str, str, tuple[str, ...], str], bool] = {}
         self._log_limit = LogLimit(lambda: clock.monotonic_ms() / 1_000)
         cluster.view.on_policy_changed(self._decisions.clear)
-        replicas.duties.append(self._lead)
+        for each in replicas:
+            each.duties.append(self._lead)
         mirror.watchers.append(self._follow)
-        calls.register("TellHub", pb.TellRequest, lambda _, r: self.running().tell(r))
-        calls.register("ListenToHub", pb.ListenRequest, lambda _, r: self.running().listen(r))
+        calls.register("TellHub", pb.TellRequest, lambda at, r: self.running(at).tell(r))
+        calls.register("ListenToHub", pb.ListenRequest, lambda at, r: self.running(at).listen(r))
+        calls.register("ReadRetained", pb.ReadRetainedRequest, self._read_retained)
 
-    def running(self) -> Hub:
-        """Return the hub. Raises LEADER_NOT_AVAILABLE unless it runs on this node."""
-        if self.hub is None:
+    def running(self, at: Partition) -> Hub:
+        """Return a partition's hub. Raises LEADER_NOT_AVAILABLE unless it runs on this node."""
+        if (hub := self.hubs.get(self.directory.hub_at(at))) is None:
             raise unavailable("the messaging hub is starting")
-        return self.hub
+        return hub
+
+    async def _read_retained(
+        self, at: Partition, request: pb.ReadRetainedRequest
+    ) -> pb.RetainedPage:
+        hub = self.running(at)
+        return await hub.do(hub.state.retained.page(request), confirms=True)
 
     async def _lead(self, replica: CatalogReplica) -> None:
-        mirror, stored = self._mirror, replica.state
-        parts = stored, replica.version_min, self._clock.wall_ms()
+        mirror, stored, number = self._mirror, replica.state, replica.hub
+        parts = stored, replica.version_min, self._clock.wall_ms(), number
         state = await self._worker.run(lambda: Sessions(Rows(*parts), self))
         await mirror.changes.until(lambda: mirror.is_current and mirror.version >= stored.version)
         epochs = Epochs(self._cluster)  # The node's own epochs would overtake those of the hub.
-        hub = self.hub = Hub(
-            state, replica, mirror, self._destinations, epochs, self._clock, self._log, self
+        ways = self._destinations, self._uplinks, epochs
+        hub = self.hubs[number] = Hub(
+            state, replica, mirror, *ways, self._clock, self._log_of(number), self
         )
         try:
-            await hub.run()
+            await hub.run(self.duties)
         finally:
-            if self.hub is hub:
-                self.hub = None
+            if self.hubs.get(number) is hub:
+                del self.hubs[number]
 
     def _follow(self, old: Entry | None, new: Entry | None) -> None:
-        if self.hub and self.hub.state.audiences and isinstance(old, VirtualHost) and new is None:
-            self.hub.deleted_vhosts[old.name] = None
+        if isinstance(old, VirtualHost) and new is None:
+            for hub in self.hubs.values():
+                if hub.state.audiences:
+                    hub.deleted_vhosts[old.name] = None
 
     # The services for the hub.
 
@@ -108,23 +127,23 @@ class Seat:
                 self._decisions[key] = False
         return self._decisions.setdefault(key, True)
 
-    def check_disk(self) -> None:
-        """Refuse a message whose commit would need a disk's reserve, which the hub's log may use."""
-        if node := self._mirror.caller.node if self._space.is_full else self._full_follower():
+    def check_disk(self, hub: int) -> None:
+        """Refuse a message whose commit would need a disk's reserve, which a hub's log may use."""
+        if node := self._mirror.caller.node if self._space.is_full else self._full_follower(hub):
             why = f"the disk of node {node}, which keeps the sessions, is full"
             raise StreamlogError(Reason.HUB_FULL, why, retry_after_ms=1_000)
 
-    def _full_follower(self) -> int:
+    def _full_follower(self, hub: int) -> int:
         """Return a node with a full disk if the others are not a majority, or else 0."""
-        if not (
-            self.hub and (catalog := self.hub.catalog).full_nodes and (topic := self.topic.known)
-        ):
+        mirror = self._mirror
+        at = self.directory.known_partition_of(hub) if mirror.full_nodes else None
+        if not (partition := at and self._view.partition(*at)):
             return 0
-        nodes = topic.partitions[0].node_ids  # This node has room, whatever it has last reported.
-        others = [each for each in nodes if each != self._mirror.caller.node]
-        if 2 * (1 + sum(map(catalog.has_room, others))) > len(nodes):
+        nodes = partition.node_ids  # This node has room, whatever it has last reported.
+        others = [each for each in nodes if each != mirror.caller.node]
+        if 2 * (1 + len(mirror.nodes_with_room.intersection(others))) > len(nodes):
             return 0
-        return next((each for each in others if each in catalog.full_nodes), 0)
+        return next((each for each in others if each in mirror.full_nodes), 0)
 
     def check_sender(self, session: Session, key: str) -> None:
         check_owner_key(self._view, session.vhost, session.user, session.roles, key)

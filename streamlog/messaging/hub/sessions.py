@@ -13,7 +13,9 @@ from sortedcontainers import SortedDict
 
 from streamlog.messaging.hub.audiences import Audience, Audiences
 from streamlog.messaging.hub.chunks import Chunks
+from streamlog.messaging.hub.directory import CENTRAL
 from streamlog.messaging.hub.forwards import Forwards
+from streamlog.messaging.hub.mailboxes import PACKET_IDS
 from streamlog.messaging.hub.rows import (
     ROW_BYTES,
     Chunk,
@@ -32,6 +34,7 @@ from streamlog.messaging.hub.rows import (
 )
 from streamlog.messaging.hub.subscriptions import Subscriptions, Surroundings
 from streamlog.messaging.v1 import hub_pb2 as pb
+from streamlog.messaging.v1.rows_pb2 import SessionRow
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.envelope import opened
 from streamlog.model.shares import Shares
@@ -60,6 +63,8 @@ class Sessions:
         self.forwards = Forwards(rows, self.audiences, self.subscriptions, node)
         self.by_vhost: dict[str, SortedDict[tuple[str, str], Session]] = {}
         """The sessions of each virtual host, by their user and client id."""
+        self.guests: dict[Session, None] = {}
+        """The sessions that hold the shared subscriptions of sessions at other hubs."""
         self.has_promised = False
         """Whether the round did more than pass on QoS 0 messages, which a deposed hub may do."""
         for each in rows.all.values():
@@ -83,10 +88,22 @@ class Sessions:
                     self.by_vhost[row.vhost] = SortedDict()
                 self.by_vhost[row.vhost][row.user, row.client_id] = row
                 self.shares.take(row.user, 1 + len(row.will) // WILL_BYTES)
+                if row.guest_key and self.rows.hub == CENTRAL:
+                    self.guests[row] = None
                 if row.member:
                     self.audiences[row.member].sessions[row.connection] = row
                 else:
                     self.rows.remind(row, _next_event_ms(row))
+
+    @property
+    def count(self) -> int:
+        """The number of sessions that are no guests."""
+        return sum(map(len, self.by_vhost.values())) - len(self.guests)
+
+    def named(self, name: SessionRow) -> Session | None:
+        """Return the session with this virtual host, user and client id."""
+        found: Session | None = self.by_vhost.get(name.vhost, {}).get((name.user, name.client_id))
+        return found
 
     # The operations.
 
@@ -99,6 +116,9 @@ class Sessions:
         )
         if request.batch <= (sender := audience.sender).batch:
             return pb.TellResponse.FromString(sender.response)
+        if audience.is_hub:  # It repeats a batch without knowing whether an attempt was made.
+            self.rows.save(sender)
+            edits, response.position = -1, self.rows.position + 1
         for index, operation in enumerate(request.operations):
             try:
                 result = yield from self._apply(audience, operation)
@@ -122,22 +142,7 @@ class Sessions:
     def _apply(self, audience: Audience, told: pb.Operation) -> Work[dict[str, Any]]:
         """Return the fields of the operation's Result."""
         if (action := told.WhichOneof("action")) == "publish":
-            if (
-                told.connection
-                and told.connection not in audience.sessions
-                and _lasts(told.publish)
-            ):
-                # It could undo what the client, or its will, has published since.
-                return {"is_stale": True}
-            try:
-                self._node.check_disk()
-            except StreamlogError:
-                if _lasts(told.publish):
-                    raise
-            parts = told.vhost, told.user, told.publish
-            if (yield from self.subscriptions.publish(*parts, is_repeated=told.is_repeated)):
-                self.has_promised = True
-            return {}
+            return (yield from self._publish(audience, told))
         self.has_promised = True
         if action == "commit":
             return {"number": (yield from self.forwards.commit(told.vhost, told.user, told.commit))}
@@ -146,14 +151,46 @@ class Sessions:
             return {}
         if action == "connect":
             return (yield from self._connect(audience, told.connection, told.connect))
+        if action == "trial":
+            yield from self.subscriptions.check_room(told.vhost, told.user, told.trial)
+            return {}
+        if action == "find":
+            found = self.named(told.find)
+            return {"existed": bool(found and found.guest_key == told.find.guest_key)}
         if (session := audience.sessions.get(told.connection)) is not None:
-            return {"existed": True} if (yield from self._apply_to(session, action, told)) else {}
+            return (yield from self._apply_to(session, action, told))
         if action == "check":
             lost = unavailable("the connection lost its session while this node was cut off")
             audience.add(None, connection=told.connection, error=to_proto(lost))
         return {"is_stale": True}
 
-    def _apply_to(self, session: Session, action: str | None, told: pb.Operation) -> Work[bool]:
+    def _publish(self, audience: Audience, told: pb.Operation) -> Work[dict[str, Any]]:
+        if told.connection and told.connection not in audience.sessions and _lasts(told.publish):
+            # It could undo what the client, or its will, has published since.
+            return {"is_stale": True}
+        if told.is_retained and self.rows.is_spread:
+            raise unavailable("this node has yet to hear that the sessions are spread")
+        try:
+            self._node.check_disk(self.rows.hub)
+        except StreamlogError:
+            if _lasts(told.publish) and not told.is_will:
+                raise
+        if (
+            yield from self.subscriptions.publish(
+                told.vhost,
+                told.user,
+                told.publish,
+                "drop" if told.is_will else "refuse",
+                is_repeated=told.is_repeated,
+                position=told.position,
+            )
+        ):
+            self.has_promised = True
+        return {}
+
+    def _apply_to(
+        self, session: Session, action: str | None, told: pb.Operation
+    ) -> Work[dict[str, Any]]:
         match action:
             case "finish" if copy := session.by_packet_id.get(told.finish):
                 self.mailboxes.delete(copy)
@@ -161,41 +198,53 @@ class Sessions:
             case "received" if copy := session.by_packet_id.get(told.received):
                 copy.is_released = True
                 self.rows.save(copy)
-                return True
+                return {"existed": True}
             case "accept":
                 yield from self.forwards.accept(session, told.accept)
             case "release" if receipt := session.receipts.get(told.release):
                 self.forwards.release(receipt)
-                return not receipt.refused  # Some clients release a refused message, too.
+                return {
+                    "existed": not receipt.refused
+                }  # Some clients release a refused message, too.
             case "subscribe":
                 given = told.subscribe.subscription
                 options = given.qos, given.no_local, given.retain_as_published, given.identifier
                 new = Subscription(session, given.pattern, given.group, *options)
-                yield from self.subscriptions.add(new, told.subscribe.retain_handling)
+                page = told.subscribe.retained if told.subscribe.HasField("retained") else None
+                adding = self.subscriptions.add(new, told.subscribe.retain_handling, page)
+                return {} if (yield from adding) else {"is_early": True}
+            case "invite":
+                session.guest_key = session.guest_key or self.rows.next_ticket()
+                self.rows.save(session)
+                return {"guest_key": session.guest_key}
             case "unsubscribe" if known := session.subscriptions.get(
                 (told.unsubscribe.pattern, told.unsubscribe.group)
             ):
                 yield from self.subscriptions.delete(known)
-                return True
+                return {"existed": True}
             case "leave":
                 self._set_will(session, session.will if told.leave.send_will else b"")
                 if told.leave.HasField("expiry_s"):
                     session.expiry_s = told.leave.expiry_s
                 yield from self.disconnect(session, None)
-        return False
+        return {}
 
     def _connect(
         self, audience: Audience, connection: int, told: pb.Connect
     ) -> Work[dict[str, Any]]:
-        terms, rows = told.session, self.rows
-        session = self.by_vhost.get(terms.vhost, {}).get((terms.user, terms.client_id))
+        terms, rows, session = told.session, self.rows, self.named(told.session)
+        if told.is_spread:
+            rows.spread()
+        is_closed = rows.is_spread and rows.hub == CENTRAL and not terms.guest_key
+        if is_closed and (session is None or session.guest_key):
+            return {"is_elsewhere": True, "existed": bool(self.count)}
         why = f"another connection has taken over the client id {terms.client_id!r}"
-        taken_over, asked_ms = (
-            StreamlogError(Reason.SESSION_TAKEN_OVER, why),
-            rows.now_ms - told.waited_ms,
-        )
+        taken_over = StreamlogError(Reason.SESSION_TAKEN_OVER, why)
+        asked_ms = rows.now_ms - told.waited_ms
         if session and (
-            connection < session.connection
+            terms.ticket < session.ticket
+            if terms.guest_key
+            else connection < session.connection
             if session.member == audience.sender.member
             else asked_ms < session.connected_at_ms <= rows.now_ms
         ):
@@ -204,7 +253,7 @@ class Sessions:
             len(session.will) // WILL_BYTES if session else -1
         )
         if growth > 0 and not self.shares.fits(terms.user, growth):
-            why = f"the cluster has reached its limit of {self.shares.limit:,} client sessions"
+            why = f"the session's partition has reached its limit of {self.shares.limit:,} client sessions"
             raise StreamlogError(Reason.HUB_FULL, why + self.shares.explain(terms.user))
         if (
             session
@@ -216,20 +265,24 @@ class Sessions:
             self._close_connection(session, taken_over)
             return {"is_early": True}
         if session:
-            yield from (self.end if told.clean_start else self.disconnect)(session, taken_over)
+            is_over = told.clean_start or terms.guest_key not in (0, session.guest_key)
+            yield from (self.end if is_over else self.disconnect)(session, taken_over)
         is_resumed = session is not None and session.number in rows.all
+        if is_closed and not is_resumed:
+            return {"is_elsewhere": True, "existed": bool(self.count)}
         if session is None or not is_resumed:
             rows.save(session := Session(terms.vhost, terms.user, client_id=terms.client_id))
-            session.last_packet_id = 0
+            session.last_packet_id, session.guest_key = 0, terms.guest_key
             self.index(session)
         session.member, session.connection = audience.sender.member, connection
         session.connected_at_ms, session.roles = asked_ms, tuple(terms.roles)
         session.expiry_s, session.receive_max = terms.expiry_s, terms.receive_max
         session.will_delay_s, audience.sessions[connection] = terms.will_delay_s, session
         self._set_will(session, terms.will)
+        session.ticket = terms.ticket
         rows.remind(session, 0)
         yield from self.mailboxes.serve(session)
-        return {"existed": True} if is_resumed else {}
+        return {"existed": is_resumed, "guest_key": session.guest_key, "number": rows.next_ticket()}
 
     def _set_will(self, session: Session, will: bytes) -> None:
         self.shares.take(session.user, len(will) // WILL_BYTES - len(session.will) // WILL_BYTES)
@@ -272,6 +325,7 @@ class Sessions:
         if not self.by_vhost[session.vhost]:
             del self.by_vhost[session.vhost]
         self.shares.give(session.user)
+        self.guests.pop(session, None)
         self.rows.delete(session)
         yield
 
@@ -281,8 +335,11 @@ class Sessions:
         del self.audiences[session.member].sessions[session.connection]
         if why:
             self._close_connection(session, why)
-        for receipt in session.receipts.values():
+        for receipt in list(session.receipts.values()):
             receipt.token = 0
+            if receipt.packet_id > PACKET_IDS:
+                self.forwards.release(receipt)
+        self.subscriptions.routes.review(self.subscriptions.watches.end(session), self.rows.now_ms)
         session.member, session.connection, session.left_at_ms = 0, 0, self.rows.now_ms
         self.mailboxes.take_back(session)
         self.rows.save(session)

@@ -46,17 +46,22 @@ _LOG = logging.getLogger(__name__)
 
 
 class MailboxLog:
-    """The only partition of `__mailboxes`. No method retries, and all raise StreamlogError."""
+    """One hub's partition of `__mailboxes`. No method retries, and all raise StreamlogError."""
 
     def __init__(
-        self, topic: InternalTopic, access: TopicAccess, epochs: Epochs, clock: Clock
+        self, topic: InternalTopic, access: TopicAccess, epochs: Epochs, clock: Clock, number: int
     ) -> None:
         self.topic, self.access, self._epochs, self._clock = topic, access, epochs, clock
-        self._writing, self._failures = asyncio.Lock(), 0
+        self._number, self._writing, self._failures = number, asyncio.Lock(), 0
+
+    @property
+    def exists(self) -> bool:
+        """Whether this node knows of the partition."""
+        return (topic := self.topic.known) is not None and len(topic.partitions) > self._number
 
     async def partition(self) -> PartitionId:
         """Return the partition, which is created on first use."""
-        return (await self.topic.ensured()).topic_id, 0
+        return (await self.topic.grown_to(self._number + 1)).topic_id, self._number
 
     async def write(self, records: Iterable[Record]) -> list[int]:
         """Append records, and return their offsets."""
@@ -186,7 +191,7 @@ class Spill:
         """Trim the log. Records that were written in the last TIDY_S may still get their chunks."""
         end, writes, log = 0, 0, self._log
         while True:
-            await self._hub.changes.until(lambda: self._writes and log.topic.known)
+            await self._hub.changes.until(lambda: self._writes and log.exists)
             await asyncio.sleep(TIDY_S)
             with suppress(StreamlogError):
                 await self._trim(end)

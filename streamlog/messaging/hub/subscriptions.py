@@ -5,13 +5,16 @@ The catalog's own index finds the matching patterns, because each pattern has a 
 
 from __future__ import annotations
 
-from typing import Final, Literal, NamedTuple, Protocol
+from collections import ChainMap
+from collections.abc import Iterable
+from typing import Any, Final, Literal, NamedTuple, Protocol
 
 from sortedcontainers import SortedDict
 
 from streamlog.messaging.catalog.topology import Topology
 from streamlog.messaging.hub import mailboxes
 from streamlog.messaging.hub.audiences import Audiences
+from streamlog.messaging.hub.directory import CENTRAL, hub_of
 from streamlog.messaging.hub.mailboxes import Mailboxes
 from streamlog.messaging.hub.retained import RetainedMessages
 from streamlog.messaging.hub.routes import Route, Routes
@@ -25,6 +28,8 @@ from streamlog.messaging.hub.rows import (
     Subscription,
     Work,
 )
+from streamlog.messaging.hub.watches import Watches
+from streamlog.messaging.v1.hub_pb2 import RetainedPage
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.entries import SUBSCRIBERS, Binding
 from streamlog.model.messaging.envelope import Envelope, expiration_ms, opened
@@ -56,7 +61,7 @@ class Surroundings(mailboxes.Surroundings, Protocol):
 
     def limits(self) -> Limits: ...
 
-    def check_disk(self) -> None: ...
+    def check_disk(self, hub: int) -> None: ...
 
     def check_sender(self, session: Session, key: str) -> None: ...
 
@@ -75,7 +80,8 @@ class Subscriptions:
         self.by_route: dict[Route, dict[Subscription | Group, None]] = {}
         self.groups: SortedDict[tuple[str, str, str], Group] = SortedDict()
         """The groups by their virtual host, pattern and name."""
-        self.routes = Routes(self.by_route)
+        self.watches = Watches(rows)
+        self.routes = Routes(rows.hub, ChainMap[Route, Any](self.by_route, self.watches.by_route))
 
     def index(self, row: Subscription | Group) -> None:
         """Make a saved subscription or group take effect."""
@@ -92,25 +98,47 @@ class Subscriptions:
         else:
             self.by_route.setdefault((session.vhost, row.pattern), {})[row] = None
 
-    def add(self, new: Subscription, retain_handling: int) -> Work[None]:
-        """Add a subscription, or replace its options. Raises StreamlogError before any change."""
+    def add(self, new: Subscription, retain_handling: int, page: RetainedPage | None) -> Work[bool]:
+        """Add a subscription, or replace its options. Raises StreamlogError before any change.
+
+        Return False if that needs a page of retained messages first, or a further one.
+        """
         session = new.session
-        if known := session.subscriptions.get((new.pattern, new.group)):
+        if not (known := session.subscriptions.get((new.pattern, new.group))):
+            self._check_new(new)
+        retained: Iterable[Retained | None] = ()
+        if not new.group and (retain_handling == 0 or (retain_handling == 1 and not known)):
+            if self._rows.hub == CENTRAL:
+                retained = self.retained.matching(session.vhost, new.pattern)
+            elif page is None:
+                self.watches.begin(session, new.pattern)
+                return False
+            else:
+                retained, new.since = (
+                    self.watches.current(session, new.pattern, page),
+                    page.position,
+                )
+        if is_complete := not (page and page.after):
+            self._store(new, known)
+            self.watches.end(session, new.pattern)
+        yield from (
+            self.mailboxes.serve(session) if new.group else self._send_retained(new, retained)
+        )
+        return is_complete
+
+    def _store(self, new: Subscription, known: Subscription | None) -> None:
+        session = new.session
+        if known:
             known.qos, known.no_local, known.identifier = new.qos, new.no_local, new.identifier
             known.retain_as_published = new.retain_as_published
             self._rows.save(known)
-        else:
-            self._check_new(new)
-            if new.group and (session.vhost, new.pattern, new.group) not in self.groups:
-                group = Group(session.vhost, session.user, name=new.group, pattern=new.pattern)
-                self._rows.save(group)
-                self.index(group)
-            self._rows.save(new)
-            self.index(new)
-        if new.group:
-            yield from self.mailboxes.serve(session)
-        elif retain_handling == 0 or (retain_handling == 1 and not known):
-            yield from self._send_retained(new)
+            return
+        if new.group and (session.vhost, new.pattern, new.group) not in self.groups:
+            group = Group(session.vhost, session.user, name=new.group, pattern=new.pattern)
+            self._rows.save(group)
+            self.index(group)
+        self._rows.save(new)
+        self.index(new)
 
     def _check_new(self, new: Subscription) -> None:
         session = new.session
@@ -125,15 +153,19 @@ class Subscriptions:
             why = f"a shared subscription can have {SHARED_MAX:,} members, and a session can join as many"
             raise StreamlogError(Reason.HUB_FULL, why)
         if not self.shares.fits(session.user):
-            why = f"the cluster has reached its limit of {self.shares.limit:,} subscriptions"
+            why = f"the session's partition has reached its limit of {self.shares.limit:,} subscriptions"
             raise StreamlogError(Reason.HUB_FULL, why + self.shares.explain(session.user))
         if not self._node.may_take(new):
             raise unavailable("the nodes do not agree on the user's permissions yet")
         self.routes.require((session.vhost, new.pattern), session.user)
 
-    def _send_retained(self, to: Subscription) -> Work[None]:
-        for each in self.retained.matching(to.session.vhost, to.pattern):
-            if not each or _hides(to.pattern, each.key) or 0 < each.due_ms < self._rows.now_ms:
+    def _send_retained(self, to: Subscription, found: Iterable[Retained | None]) -> Work[None]:
+        for each in found:
+            if (
+                not each
+                or _hides(to.pattern, each.key)
+                or 0 < each.message.expires_at_ms < self._rows.now_ms
+            ):
                 yield
             else:
                 copy = Copy(to.session, each.message, min(each.qos, to.qos), True, to.identifiers)
@@ -165,13 +197,14 @@ class Subscriptions:
         if_full: Literal["refuse", "keep", "drop"] = "refuse",
         *,
         is_repeated: bool = False,
+        position: int = 0,
     ) -> Work[int]:
         """Give a serialized record to its subscribers, and return its QoS. Raises HUB_FULL.
 
         A repeated message is not sent with QoS 0, because that must never arrive twice. `if_full`
         applies where the operator has chosen that full mailboxes refuse messages.
         """
-        (envelope, body), message = opened(data), Message(data)
+        (envelope, body), message = opened(data), Message(data, position=position)
         key, properties = envelope.routing_key, envelope.properties
         qos, retain = int(properties.get("qos", 1)), bool(properties.get("retain"))
         if (
@@ -181,19 +214,33 @@ class Subscriptions:
             if ttl_ms < 0:
                 return qos
             message.expires_at_ms = min(self._rows.now_ms + ttl_ms, _TIME_MS_MAX)
-        copies = yield from self.copies_of(vhost, user, envelope, message)
+        copies = yield from self._copies_of(vhost, user, envelope, message)
         if qos and if_full == "refuse":
             self.mailboxes.check_room(copies)
-        if retain and body:
-            self.retained.put(Retained(vhost, key, user, message, qos))
-        elif retain and (old := self.retained.get(vhost, key)):
-            self.retained.delete(old)
+        if retain:
+            new = Retained(vhost, key, user, message, qos) if body else None
+            self._retain(vhost, key, position, new)
         for copy in copies:
             if copy.qos or not is_repeated:
                 yield from self.mailboxes.put(copy, is_checked=if_full != "drop")
         return qos
 
-    def copies_of(
+    def _retain(self, vhost: str, key: str, position: int, new: Retained | None) -> None:
+        if self._rows.hub != CENTRAL:
+            if self.watches.by_route:
+                routes = [(vhost, each.key) for each in self.routes_of(vhost, key)]
+                self.watches.note(routes, key, position, new)
+        elif new:
+            self.retained.put(new)
+        elif old := self.retained.get(vhost, key):
+            self.retained.delete(old)
+
+    def check_room(self, vhost: str, user: str, data: bytes) -> Work[None]:
+        """Raise HUB_FULL if a full subscriber would refuse a serialized record."""
+        copies = yield from self._copies_of(vhost, user, opened(data)[0], Message(data))
+        self.mailboxes.check_room(copies)
+
+    def _copies_of(
         self, vhost: str, user: str, envelope: Envelope, message: Message
     ) -> Work[list[Copy]]:
         """Return a new copy of a message for each of its subscribers."""
@@ -210,7 +257,7 @@ class Subscriptions:
                 user,
                 properties.get("client_id"),
             )
-            if not is_own and self._node.may_take(each):
+            if not (is_own or 0 < message.position <= each.since) and self._node.may_take(each):
                 # Overlapping subscriptions get one copy, with the highest of their QoS.
                 copy = copies.setdefault(to, Copy(to, message, 0, False))
                 copy.qos = max(copy.qos, min(qos, each.qos))
@@ -219,13 +266,18 @@ class Subscriptions:
         return list(copies.values())
 
     def _matching(self, vhost: str, key: str) -> list[Subscription | Group]:
-        matcher = self._node.topology.matchers.get((vhost, TOPIC_EXCHANGE))
         return [
             each
-            for route in (matcher.match(key, {}) if matcher else ())
-            if route.kind == SUBSCRIBERS and not _hides(route.key, key)
+            for route in self.routes_of(vhost, key)
+            if hub_of(route) == self._rows.hub
             for each in self.by_route.get((vhost, route.key), ())
         ]
+
+    def routes_of(self, vhost: str, key: str) -> list[Binding]:
+        """Return the routes of all hubs that match a routing key."""
+        matcher = self._node.topology.matchers.get((vhost, TOPIC_EXCHANGE))
+        found = matcher.match(key, {}) if matcher else ()
+        return [each for each in found if each.kind == SUBSCRIBERS and not _hides(each.key, key)]
 
 
 def _hides(pattern: str, key: str) -> bool:

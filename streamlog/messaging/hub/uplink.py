@@ -1,6 +1,6 @@
-"""Connects one node to the hub, across the hub's failovers.
+"""Connects one node to each hub, across the hub's failovers.
 
-The operations of all clients travel in order, in one batch at a time, which the hub applies once.
+The operations of all clients travel in order, in one batch at a time, which a hub applies once.
 A second call waits for the hub's notices.
 """
 
@@ -8,28 +8,36 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
 from functools import partial
 from itertools import islice
 from typing import Any, Final, Protocol
 
 from replication.ports import Clock
 from replication.tasks import TaskOwner
-from streamlog.coordinators.internal_topic import InternalTopic
-from streamlog.messaging.catalog.leader import SILENCE_S
+from streamlog.messaging.catalog.leader import LAPSED_S, SILENCE_S
 from streamlog.messaging.catalog.mirror import Mirror
+from streamlog.messaging.hub.directory import Directory
 from streamlog.messaging.outlets import BATCH_BYTES, BATCH_RECORDS, Refusals
 from streamlog.messaging.v1 import hub_pb2 as pb
 from streamlog.messaging.v1.rows_pb2 import MessageRow
+from streamlog.messaging.waiting import retrying
 from streamlog.model.errors import Reason, StreamlogError
+from streamlog.model.messaging.entries import RETAINED, Binding
 from streamlog.model.messaging.envelope import opened
 from streamlog.partitions.leader_calls import LeaderCalls, ResponseT, unavailable
+from streamlog.queues.v1.owner_pb2 import Owner
 from streamlog.serving.error_mapping import from_proto
 
 RETRY_S: Final = 0.05
 DELIVERY_BYTES: Final = 150
 MESSAGE_BYTES: Final = 1_000
 """The memory that a delivery and a message count as, in addition to the message's record."""
+FETCHES_MAX: Final = 128
+"""How many pages of retained messages a node passes from the central hub to others at a time."""
+REVIEW_S: Final = 3 * LAPSED_S
+"""How long a review waits for a hub. This is enough for a failover."""
 _EMPTY: Final = pb.Result()
 
 Done = Callable[[pb.Result], object]
@@ -62,34 +70,68 @@ class Message:
 class Recipient(Protocol):
     """A client, as the uplink sees it."""
 
-    def notice(self, notice: pb.Notice, message: Message | None) -> None: ...
+    def notice(self, hub: int, notice: pb.Notice, message: Message | None) -> None: ...
 
     def wake(self) -> None: ...
 
-    def ask_again(self) -> None: ...
+    def ask_again(self, uplink: Uplink) -> None: ...
 
     def end(self, error: StreamlogError) -> None: ...
 
 
-class Uplink:
-    """One node's way to the hub."""
+class Uplinks(dict[int, "Uplink"]):
+    """A node's uplinks, by the numbers of their hubs. A missing one is created."""
 
     def __init__(
         self,
-        topic: InternalTopic,
+        directory: Directory,
         calls: LeaderCalls,
         mirror: Mirror,
         clock: Clock,
         tasks: TaskOwner,
     ) -> None:
-        self._topic, self._calls, self._caller = topic, calls, mirror.caller
+        self.directory, self._parts = directory, (directory, calls, mirror, clock, tasks)
+        self.untaken_bytes = 0
+        """The memory of the deliveries that the adapters have yet to take."""
+        self.has_central_sessions = True
+        """Whether the central hub may still keep sessions from before they were spread."""
+        self.fetches = asyncio.Semaphore(FETCHES_MAX)
+
+    def __missing__(self, hub: int) -> Uplink:
+        return self.setdefault(hub, Uplink(hub, *self._parts))
+
+    async def review(self, hubs: Iterable[int], what: str) -> None:
+        """Wait until hubs have deleted what deleted users and virtual hosts have left.
+
+        Raises LEADER_NOT_AVAILABLE, which says that `what` cannot be created.
+        """
+        for hub in hubs:
+            call = partial(self[hub].call, "ReviewUsers", pb.ReviewUsersRequest(), pb.Result)
+            try:
+                await retrying(call, REVIEW_S)
+            except StreamlogError as error:
+                why = f"{what} can be created only while all MQTT sessions have leaders"
+                raise unavailable(f"{why}: {error.message}") from None
+
+
+class Uplink:
+    """One node's way to one hub."""
+
+    def __init__(
+        self,
+        hub: int,
+        directory: Directory,
+        calls: LeaderCalls,
+        mirror: Mirror,
+        clock: Clock,
+        tasks: TaskOwner,
+    ) -> None:
+        self.hub, self._directory, self._calls, self._caller = hub, directory, calls, mirror.caller
         self._clock, self._tasks = clock, tasks
         self.clients: dict[int, Recipient] = {}
         self.operations: deque[tuple[pb.Operation, Done | None, float]] = deque()
         """The operations that are not answered, each with its callback and its time."""
         self._batch, self._is_sending, self._is_listening = 0, False, False
-        self.untaken_bytes = 0
-        """The memory of the deliveries that the adapters have yet to take."""
 
     def add(self, connection: int, client: Recipient) -> None:
         """Pass the notices of a connection to its client, until that is removed from `clients`."""
@@ -110,14 +152,17 @@ class Uplink:
 
     def publish(
         self,
-        vhost: str,
+        to: Binding,
         user: str,
-        connection: int,
         records: Sequence[bytes],
         done: Callable[[Refusals], None],
+        connection: int = 0,
     ) -> None:
-        """Give serialized records to their subscribers, and then call `done`."""
-        refusals: dict[int, StreamlogError] = {}
+        """Give serialized records to this hub's subscribers, and then call `done`.
+
+        With a connection, they are refused if that has lost its session at this hub.
+        """
+        refusals, is_retained = dict[int, StreamlogError](), to.kind == RETAINED
 
         def answered(index: int, result: pb.Result) -> None:
             if result.is_stale:
@@ -128,12 +173,21 @@ class Uplink:
                 done(refusals)
 
         for index, each in enumerate(records):
-            operation = pb.Operation(connection=connection, vhost=vhost, user=user, publish=each)
+            operation = pb.Operation(
+                connection=connection,
+                vhost=to.vhost,
+                user=user,
+                publish=each,
+                is_retained=is_retained,
+            )
             self.tell(operation, partial(answered, index))
 
-    async def stage(self, request: pb.StageRequest) -> pb.Result:
-        """Make one attempt to add messages to a transaction. Raises StreamlogError."""
-        return await self._call("StageAtHub", request, pb.Result)
+    async def insist(self, request: pb.TellRequest) -> pb.TellResponse:
+        """Repeat another hub's batch until it is answered."""
+        while True:
+            with suppress(StreamlogError):
+                return await self.call("TellHub", request, pb.TellResponse)
+            await asyncio.sleep(RETRY_S)
 
     def end_stale(self, connection: int) -> StreamlogError:
         """End a connection whose operation was stale, so that its client repeats that on the next."""
@@ -167,7 +221,7 @@ class Uplink:
                 member=self._caller.member, batch=self._batch, operations=operations
             )
             try:
-                return await self._call("TellHub", request, pb.TellResponse)
+                return await self.call("TellHub", request, pb.TellResponse)
             except StreamlogError as error:
                 for operation in operations if error.reason.info.indefinite else ():
                     operation.is_repeated = True
@@ -178,7 +232,7 @@ class Uplink:
         while True:
             request = pb.ListenRequest(member=self._caller.member, generation=generation)
             try:
-                response = await self._call("ListenToHub", request, pb.ListenResponse)
+                response = await self.call("ListenToHub", request, pb.ListenResponse)
             except StreamlogError:
                 generation += 1
                 if self._clock.monotonic_ms() > heard_ms + 1_000 * SILENCE_S:
@@ -193,16 +247,19 @@ class Uplink:
 
     def _hand_out(self, response: pb.ListenResponse) -> None:
         for each in self.clients.values() if response.begins_again else ():
-            each.ask_again()
+            each.ask_again(self)
         messages = [None, *[Message(each, self._clock) for each in response.messages]]
         reached: dict[Recipient, None] = {}
         for notice in response.notices:
             if client := self.clients.get(notice.connection):
-                client.notice(notice, messages[notice.message])
+                client.notice(self.hub, notice, messages[notice.message])
                 reached[client] = None
         for each in reached:
             each.wake()
 
-    async def _call(self, method: str, request: Any, answer: type[ResponseT]) -> ResponseT:
-        to = (await self._topic.ensured()).topic_id, 0
-        return await self._calls.call(to, method, request, answer)
+    async def call(
+        self, method: str, request: Any, answer: type[ResponseT], owner: Owner | None = None
+    ) -> ResponseT:
+        """Make one attempt to call the hub. Raises StreamlogError."""
+        to = await self._directory.partition_of(self.hub)
+        return await self._calls.call(to, method, request, answer, owner)

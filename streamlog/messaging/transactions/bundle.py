@@ -1,6 +1,6 @@
 """Collects the messages and the acknowledgements of one commit, and stores all of them or none.
 
-Stored queues and topics take part in a transaction of the log, and so does the hub on behalf of all
+Stored queues and topics take part in a transaction of the log, and so do the hubs on behalf of all
 other destinations. Before cluster version 18, the hub takes all messages, and the caller's
 acknowledgements follow them.
 """
@@ -17,6 +17,7 @@ from streamlog.messaging.definitions import Definitions
 from streamlog.messaging.destinations import MESSAGE_OVERHEAD_BYTES
 from streamlog.messaging.guard import check_destination
 from streamlog.messaging.hosts.storage import native_name
+from streamlog.messaging.hub.directory import hub_of
 from streamlog.messaging.hub.rows import ROW_BYTES
 from streamlog.messaging.outlets import Whole, batches_of
 from streamlog.messaging.publisher import Publisher
@@ -144,7 +145,7 @@ class Bundle:
             raise failures.pop()
 
     def _add_others(self, *, may_split: bool) -> list[Binding]:
-        """Give the other destinations to the hub, and return those that get their messages directly."""
+        """Give the other destinations to the hubs, and return those that get their messages directly."""
         others = self._others
         if self._is_one_batch():
             return list(others)
@@ -154,9 +155,10 @@ class Bundle:
                 return list(others)
             why = f"the copies of a transaction's messages may have {HUB_BYTES_MAX:,} bytes"
             raise StreamlogError(Reason.BATCH_TOO_LARGE, f"{why}; commit fewer at a time")
-        if others:
-            commit, vhost = _routed(others), self._session.vhost
-            self.part(partial(HubPart, self._core, vhost, self._user, commit))
+        for hub in sorted({*map(hub_of, others)}):
+            commit = _routed({to: each for to, each in others.items() if hub_of(to) == hub})
+            about = self._core.uplinks[hub], self._session.vhost, self._user, commit
+            self.part(partial(HubPart, *about), hub)
         return []
 
     def _is_one_batch(self) -> bool:

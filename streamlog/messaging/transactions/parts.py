@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 
 from streamlog.messaging.core import Core
+from streamlog.messaging.hub.uplink import Uplink
 from streamlog.messaging.outlets import TopicOutlet, Whole, batches_of
 from streamlog.messaging.v1 import hub_pb2 as pb
 from streamlog.messaging.waiting import retrying
@@ -163,15 +164,15 @@ class AcknowledgedPart(Part):
 
 
 class HubPart(Part):
-    """The messages for destinations without a log of their own, which the hub keeps and forwards.
+    """The messages for destinations without a log of their own, which one hub keeps and forwards.
 
     These are subscribers, transient queues, and the schedules of delayed messages.
     """
 
     is_one_step = True
 
-    def __init__(self, core: Core, vhost: str, user: str, commit: pb.Commit) -> None:
-        self._uplink, self._vhost, self._user, self._commit = core.uplink, vhost, user, commit
+    def __init__(self, uplink: Uplink, vhost: str, user: str, commit: pb.Commit) -> None:
+        self._uplink, self._vhost, self._user, self._commit = uplink, vhost, user, commit
         self._number = 0
 
     async def store_alone(self) -> None:
@@ -182,7 +183,8 @@ class HubPart(Part):
     async def store_in(self, writer: Writer) -> bool:
         request = pb.StageRequest(writer=writer, vhost=self._vhost, user=self._user)
         request.commit = self._commit.SerializeToString()
-        self._number = (await retrying(partial(self._uplink.stage, request), None)).number
+        stage = partial(self._uplink.call, "StageAtHub", request, pb.Result)
+        self._number = (await retrying(stage, None)).number
         return True
 
     async def finish(self) -> None:

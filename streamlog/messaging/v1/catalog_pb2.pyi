@@ -88,7 +88,7 @@ class Queue(_message.Message):
     def __init__(self, vhost: _Optional[str] = ..., name: _Optional[str] = ..., queue_id: _Optional[int] = ..., durable: bool = ..., auto_delete: bool = ..., arguments: _Optional[str] = ..., session: _Optional[int] = ..., node: _Optional[int] = ..., member: _Optional[int] = ..., was_consumed: bool = ..., forward_to: _Optional[str] = ..., source_topic: _Optional[str] = ..., owner: _Optional[str] = ..., owner_roles: _Optional[_Iterable[str]] = ..., push_end: _Optional[str] = ..., ends_when_empty: bool = ..., fence: _Optional[int] = ...) -> None: ...
 
 class Binding(_message.Message):
-    __slots__ = ("vhost", "source", "kind", "destination", "key", "arguments", "owner", "owner_roles")
+    __slots__ = ("vhost", "source", "kind", "destination", "key", "arguments", "owner", "owner_roles", "stamp")
     VHOST_FIELD_NUMBER: _ClassVar[int]
     SOURCE_FIELD_NUMBER: _ClassVar[int]
     KIND_FIELD_NUMBER: _ClassVar[int]
@@ -97,6 +97,7 @@ class Binding(_message.Message):
     ARGUMENTS_FIELD_NUMBER: _ClassVar[int]
     OWNER_FIELD_NUMBER: _ClassVar[int]
     OWNER_ROLES_FIELD_NUMBER: _ClassVar[int]
+    STAMP_FIELD_NUMBER: _ClassVar[int]
     vhost: str
     source: str
     kind: str
@@ -105,7 +106,8 @@ class Binding(_message.Message):
     arguments: str
     owner: str
     owner_roles: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, vhost: _Optional[str] = ..., source: _Optional[str] = ..., kind: _Optional[str] = ..., destination: _Optional[str] = ..., key: _Optional[str] = ..., arguments: _Optional[str] = ..., owner: _Optional[str] = ..., owner_roles: _Optional[_Iterable[str]] = ...) -> None: ...
+    stamp: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, vhost: _Optional[str] = ..., source: _Optional[str] = ..., kind: _Optional[str] = ..., destination: _Optional[str] = ..., key: _Optional[str] = ..., arguments: _Optional[str] = ..., owner: _Optional[str] = ..., owner_roles: _Optional[_Iterable[str]] = ..., stamp: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class Member(_message.Message):
     __slots__ = ("member", "node", "owner")
@@ -218,12 +220,16 @@ class FollowRequest(_message.Message):
     def __init__(self, caller: _Optional[_Union[Caller, _Mapping]] = ..., version: _Optional[int] = ..., waits: bool = ..., is_disk_full: bool = ...) -> None: ...
 
 class FollowResponse(_message.Message):
-    __slots__ = ("changes", "snapshot")
+    __slots__ = ("changes", "snapshot", "full_nodes", "nodes_with_room")
     CHANGES_FIELD_NUMBER: _ClassVar[int]
     SNAPSHOT_FIELD_NUMBER: _ClassVar[int]
+    FULL_NODES_FIELD_NUMBER: _ClassVar[int]
+    NODES_WITH_ROOM_FIELD_NUMBER: _ClassVar[int]
     changes: _containers.RepeatedCompositeFieldContainer[Change]
     snapshot: bytes
-    def __init__(self, changes: _Optional[_Iterable[_Union[Change, _Mapping]]] = ..., snapshot: _Optional[bytes] = ...) -> None: ...
+    full_nodes: _containers.RepeatedScalarFieldContainer[int]
+    nodes_with_room: _containers.RepeatedScalarFieldContainer[int]
+    def __init__(self, changes: _Optional[_Iterable[_Union[Change, _Mapping]]] = ..., snapshot: _Optional[bytes] = ..., full_nodes: _Optional[_Iterable[int]] = ..., nodes_with_room: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class Command(_message.Message):
     __slots__ = ("caller", "action", "entry")

@@ -19,11 +19,14 @@ class TellRequest(_message.Message):
     def __init__(self, member: _Optional[int] = ..., batch: _Optional[int] = ..., operations: _Optional[_Iterable[_Union[Operation, _Mapping]]] = ...) -> None: ...
 
 class Operation(_message.Message):
-    __slots__ = ("connection", "vhost", "user", "is_repeated", "publish", "connect", "leave", "subscribe", "unsubscribe", "accept", "release", "received", "finish", "check", "commit", "collect")
+    __slots__ = ("connection", "vhost", "user", "is_repeated", "position", "is_will", "is_retained", "publish", "connect", "leave", "subscribe", "unsubscribe", "accept", "release", "received", "finish", "check", "commit", "collect", "invite", "find", "trial")
     CONNECTION_FIELD_NUMBER: _ClassVar[int]
     VHOST_FIELD_NUMBER: _ClassVar[int]
     USER_FIELD_NUMBER: _ClassVar[int]
     IS_REPEATED_FIELD_NUMBER: _ClassVar[int]
+    POSITION_FIELD_NUMBER: _ClassVar[int]
+    IS_WILL_FIELD_NUMBER: _ClassVar[int]
+    IS_RETAINED_FIELD_NUMBER: _ClassVar[int]
     PUBLISH_FIELD_NUMBER: _ClassVar[int]
     CONNECT_FIELD_NUMBER: _ClassVar[int]
     LEAVE_FIELD_NUMBER: _ClassVar[int]
@@ -36,10 +39,16 @@ class Operation(_message.Message):
     CHECK_FIELD_NUMBER: _ClassVar[int]
     COMMIT_FIELD_NUMBER: _ClassVar[int]
     COLLECT_FIELD_NUMBER: _ClassVar[int]
+    INVITE_FIELD_NUMBER: _ClassVar[int]
+    FIND_FIELD_NUMBER: _ClassVar[int]
+    TRIAL_FIELD_NUMBER: _ClassVar[int]
     connection: int
     vhost: str
     user: str
     is_repeated: bool
+    position: int
+    is_will: bool
+    is_retained: bool
     publish: bytes
     connect: Connect
     leave: Leave
@@ -52,7 +61,10 @@ class Operation(_message.Message):
     check: bool
     commit: Commit
     collect: int
-    def __init__(self, connection: _Optional[int] = ..., vhost: _Optional[str] = ..., user: _Optional[str] = ..., is_repeated: bool = ..., publish: _Optional[bytes] = ..., connect: _Optional[_Union[Connect, _Mapping]] = ..., leave: _Optional[_Union[Leave, _Mapping]] = ..., subscribe: _Optional[_Union[Subscribe, _Mapping]] = ..., unsubscribe: _Optional[_Union[_rows_pb2.SubscriptionRow, _Mapping]] = ..., accept: _Optional[_Union[Accept, _Mapping]] = ..., release: _Optional[int] = ..., received: _Optional[int] = ..., finish: _Optional[int] = ..., check: bool = ..., commit: _Optional[_Union[Commit, _Mapping]] = ..., collect: _Optional[int] = ...) -> None: ...
+    invite: bool
+    find: _rows_pb2.SessionRow
+    trial: bytes
+    def __init__(self, connection: _Optional[int] = ..., vhost: _Optional[str] = ..., user: _Optional[str] = ..., is_repeated: bool = ..., position: _Optional[int] = ..., is_will: bool = ..., is_retained: bool = ..., publish: _Optional[bytes] = ..., connect: _Optional[_Union[Connect, _Mapping]] = ..., leave: _Optional[_Union[Leave, _Mapping]] = ..., subscribe: _Optional[_Union[Subscribe, _Mapping]] = ..., unsubscribe: _Optional[_Union[_rows_pb2.SubscriptionRow, _Mapping]] = ..., accept: _Optional[_Union[Accept, _Mapping]] = ..., release: _Optional[int] = ..., received: _Optional[int] = ..., finish: _Optional[int] = ..., check: bool = ..., commit: _Optional[_Union[Commit, _Mapping]] = ..., collect: _Optional[int] = ..., invite: bool = ..., find: _Optional[_Union[_rows_pb2.SessionRow, _Mapping]] = ..., trial: _Optional[bytes] = ...) -> None: ...
 
 class Commit(_message.Message):
     __slots__ = ("destinations", "messages")
@@ -83,16 +95,18 @@ class Routed(_message.Message):
     def __init__(self, record: _Optional[bytes] = ..., destinations: _Optional[_Iterable[int]] = ...) -> None: ...
 
 class Connect(_message.Message):
-    __slots__ = ("session", "clean_start", "waited_ms", "may_wait")
+    __slots__ = ("session", "clean_start", "waited_ms", "may_wait", "is_spread")
     SESSION_FIELD_NUMBER: _ClassVar[int]
     CLEAN_START_FIELD_NUMBER: _ClassVar[int]
     WAITED_MS_FIELD_NUMBER: _ClassVar[int]
     MAY_WAIT_FIELD_NUMBER: _ClassVar[int]
+    IS_SPREAD_FIELD_NUMBER: _ClassVar[int]
     session: _rows_pb2.SessionRow
     clean_start: bool
     waited_ms: int
     may_wait: bool
-    def __init__(self, session: _Optional[_Union[_rows_pb2.SessionRow, _Mapping]] = ..., clean_start: bool = ..., waited_ms: _Optional[int] = ..., may_wait: bool = ...) -> None: ...
+    is_spread: bool
+    def __init__(self, session: _Optional[_Union[_rows_pb2.SessionRow, _Mapping]] = ..., clean_start: bool = ..., waited_ms: _Optional[int] = ..., may_wait: bool = ..., is_spread: bool = ...) -> None: ...
 
 class Leave(_message.Message):
     __slots__ = ("send_will", "expiry_s")
@@ -103,12 +117,36 @@ class Leave(_message.Message):
     def __init__(self, send_will: bool = ..., expiry_s: _Optional[int] = ...) -> None: ...
 
 class Subscribe(_message.Message):
-    __slots__ = ("subscription", "retain_handling")
+    __slots__ = ("subscription", "retain_handling", "retained")
     SUBSCRIPTION_FIELD_NUMBER: _ClassVar[int]
     RETAIN_HANDLING_FIELD_NUMBER: _ClassVar[int]
+    RETAINED_FIELD_NUMBER: _ClassVar[int]
     subscription: _rows_pb2.SubscriptionRow
     retain_handling: int
-    def __init__(self, subscription: _Optional[_Union[_rows_pb2.SubscriptionRow, _Mapping]] = ..., retain_handling: _Optional[int] = ...) -> None: ...
+    retained: RetainedPage
+    def __init__(self, subscription: _Optional[_Union[_rows_pb2.SubscriptionRow, _Mapping]] = ..., retain_handling: _Optional[int] = ..., retained: _Optional[_Union[RetainedPage, _Mapping]] = ...) -> None: ...
+
+class ReadRetainedRequest(_message.Message):
+    __slots__ = ("vhost", "pattern", "after")
+    VHOST_FIELD_NUMBER: _ClassVar[int]
+    PATTERN_FIELD_NUMBER: _ClassVar[int]
+    AFTER_FIELD_NUMBER: _ClassVar[int]
+    vhost: str
+    pattern: str
+    after: str
+    def __init__(self, vhost: _Optional[str] = ..., pattern: _Optional[str] = ..., after: _Optional[str] = ...) -> None: ...
+
+class RetainedPage(_message.Message):
+    __slots__ = ("messages", "rows", "position", "after")
+    MESSAGES_FIELD_NUMBER: _ClassVar[int]
+    ROWS_FIELD_NUMBER: _ClassVar[int]
+    POSITION_FIELD_NUMBER: _ClassVar[int]
+    AFTER_FIELD_NUMBER: _ClassVar[int]
+    messages: _containers.RepeatedCompositeFieldContainer[_rows_pb2.MessageRow]
+    rows: _containers.RepeatedCompositeFieldContainer[_rows_pb2.RetainedRow]
+    position: int
+    after: str
+    def __init__(self, messages: _Optional[_Iterable[_Union[_rows_pb2.MessageRow, _Mapping]]] = ..., rows: _Optional[_Iterable[_Union[_rows_pb2.RetainedRow, _Mapping]]] = ..., position: _Optional[int] = ..., after: _Optional[str] = ...) -> None: ...
 
 class Accept(_message.Message):
     __slots__ = ("packet_id", "token", "record")
@@ -121,28 +159,34 @@ class Accept(_message.Message):
     def __init__(self, packet_id: _Optional[int] = ..., token: _Optional[int] = ..., record: _Optional[bytes] = ...) -> None: ...
 
 class TellResponse(_message.Message):
-    __slots__ = ("taken", "results")
+    __slots__ = ("taken", "results", "position")
     TAKEN_FIELD_NUMBER: _ClassVar[int]
     RESULTS_FIELD_NUMBER: _ClassVar[int]
+    POSITION_FIELD_NUMBER: _ClassVar[int]
     taken: int
     results: _containers.RepeatedCompositeFieldContainer[Result]
-    def __init__(self, taken: _Optional[int] = ..., results: _Optional[_Iterable[_Union[Result, _Mapping]]] = ...) -> None: ...
+    position: int
+    def __init__(self, taken: _Optional[int] = ..., results: _Optional[_Iterable[_Union[Result, _Mapping]]] = ..., position: _Optional[int] = ...) -> None: ...
 
 class Result(_message.Message):
-    __slots__ = ("index", "existed", "is_stale", "error", "number", "is_early")
+    __slots__ = ("index", "existed", "is_stale", "error", "number", "is_early", "is_elsewhere", "guest_key")
     INDEX_FIELD_NUMBER: _ClassVar[int]
     EXISTED_FIELD_NUMBER: _ClassVar[int]
     IS_STALE_FIELD_NUMBER: _ClassVar[int]
     ERROR_FIELD_NUMBER: _ClassVar[int]
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     IS_EARLY_FIELD_NUMBER: _ClassVar[int]
+    IS_ELSEWHERE_FIELD_NUMBER: _ClassVar[int]
+    GUEST_KEY_FIELD_NUMBER: _ClassVar[int]
     index: int
     existed: bool
     is_stale: bool
     error: _error_pb2.Error
     number: int
     is_early: bool
-    def __init__(self, index: _Optional[int] = ..., existed: bool = ..., is_stale: bool = ..., error: _Optional[_Union[_error_pb2.Error, _Mapping]] = ..., number: _Optional[int] = ..., is_early: bool = ...) -> None: ...
+    is_elsewhere: bool
+    guest_key: int
+    def __init__(self, index: _Optional[int] = ..., existed: bool = ..., is_stale: bool = ..., error: _Optional[_Union[_error_pb2.Error, _Mapping]] = ..., number: _Optional[int] = ..., is_early: bool = ..., is_elsewhere: bool = ..., guest_key: _Optional[int] = ...) -> None: ...
 
 class ListenRequest(_message.Message):
     __slots__ = ("member", "generation")

@@ -6,7 +6,7 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class Row(_message.Message):
-    __slots__ = ("message", "session", "group", "subscription", "copy", "retained", "receipt", "forward", "sender", "commit", "chunk")
+    __slots__ = ("message", "session", "group", "subscription", "copy", "retained", "receipt", "forward", "sender", "commit", "chunk", "spread")
     MESSAGE_FIELD_NUMBER: _ClassVar[int]
     SESSION_FIELD_NUMBER: _ClassVar[int]
     GROUP_FIELD_NUMBER: _ClassVar[int]
@@ -18,6 +18,7 @@ class Row(_message.Message):
     SENDER_FIELD_NUMBER: _ClassVar[int]
     COMMIT_FIELD_NUMBER: _ClassVar[int]
     CHUNK_FIELD_NUMBER: _ClassVar[int]
+    SPREAD_FIELD_NUMBER: _ClassVar[int]
     message: MessageRow
     session: SessionRow
     group: GroupRow
@@ -29,7 +30,8 @@ class Row(_message.Message):
     sender: SenderRow
     commit: CommitRow
     chunk: ChunkRow
-    def __init__(self, message: _Optional[_Union[MessageRow, _Mapping]] = ..., session: _Optional[_Union[SessionRow, _Mapping]] = ..., group: _Optional[_Union[GroupRow, _Mapping]] = ..., subscription: _Optional[_Union[SubscriptionRow, _Mapping]] = ..., copy: _Optional[_Union[CopyRow, _Mapping]] = ..., retained: _Optional[_Union[RetainedRow, _Mapping]] = ..., receipt: _Optional[_Union[ReceiptRow, _Mapping]] = ..., forward: _Optional[_Union[ForwardRow, _Mapping]] = ..., sender: _Optional[_Union[SenderRow, _Mapping]] = ..., commit: _Optional[_Union[CommitRow, _Mapping]] = ..., chunk: _Optional[_Union[ChunkRow, _Mapping]] = ...) -> None: ...
+    spread: SpreadRow
+    def __init__(self, message: _Optional[_Union[MessageRow, _Mapping]] = ..., session: _Optional[_Union[SessionRow, _Mapping]] = ..., group: _Optional[_Union[GroupRow, _Mapping]] = ..., subscription: _Optional[_Union[SubscriptionRow, _Mapping]] = ..., copy: _Optional[_Union[CopyRow, _Mapping]] = ..., retained: _Optional[_Union[RetainedRow, _Mapping]] = ..., receipt: _Optional[_Union[ReceiptRow, _Mapping]] = ..., forward: _Optional[_Union[ForwardRow, _Mapping]] = ..., sender: _Optional[_Union[SenderRow, _Mapping]] = ..., commit: _Optional[_Union[CommitRow, _Mapping]] = ..., chunk: _Optional[_Union[ChunkRow, _Mapping]] = ..., spread: _Optional[_Union[SpreadRow, _Mapping]] = ...) -> None: ...
 
 class MessageRow(_message.Message):
     __slots__ = ("record", "expires_at_ms")
@@ -40,7 +42,7 @@ class MessageRow(_message.Message):
     def __init__(self, record: _Optional[bytes] = ..., expires_at_ms: _Optional[int] = ...) -> None: ...
 
 class SessionRow(_message.Message):
-    __slots__ = ("vhost", "user", "client_id", "roles", "member", "connection", "connected_at_ms", "left_at_ms", "expiry_s", "receive_max", "will", "will_delay_s", "dropped", "restored_to")
+    __slots__ = ("vhost", "user", "client_id", "roles", "member", "connection", "connected_at_ms", "left_at_ms", "expiry_s", "receive_max", "will", "will_delay_s", "dropped", "guest_key", "ticket", "restored_to")
     VHOST_FIELD_NUMBER: _ClassVar[int]
     USER_FIELD_NUMBER: _ClassVar[int]
     CLIENT_ID_FIELD_NUMBER: _ClassVar[int]
@@ -54,6 +56,8 @@ class SessionRow(_message.Message):
     WILL_FIELD_NUMBER: _ClassVar[int]
     WILL_DELAY_S_FIELD_NUMBER: _ClassVar[int]
     DROPPED_FIELD_NUMBER: _ClassVar[int]
+    GUEST_KEY_FIELD_NUMBER: _ClassVar[int]
+    TICKET_FIELD_NUMBER: _ClassVar[int]
     RESTORED_TO_FIELD_NUMBER: _ClassVar[int]
     vhost: str
     user: str
@@ -68,8 +72,10 @@ class SessionRow(_message.Message):
     will: bytes
     will_delay_s: int
     dropped: int
+    guest_key: int
+    ticket: int
     restored_to: int
-    def __init__(self, vhost: _Optional[str] = ..., user: _Optional[str] = ..., client_id: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., member: _Optional[int] = ..., connection: _Optional[int] = ..., connected_at_ms: _Optional[int] = ..., left_at_ms: _Optional[int] = ..., expiry_s: _Optional[int] = ..., receive_max: _Optional[int] = ..., will: _Optional[bytes] = ..., will_delay_s: _Optional[int] = ..., dropped: _Optional[int] = ..., restored_to: _Optional[int] = ...) -> None: ...
+    def __init__(self, vhost: _Optional[str] = ..., user: _Optional[str] = ..., client_id: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., member: _Optional[int] = ..., connection: _Optional[int] = ..., connected_at_ms: _Optional[int] = ..., left_at_ms: _Optional[int] = ..., expiry_s: _Optional[int] = ..., receive_max: _Optional[int] = ..., will: _Optional[bytes] = ..., will_delay_s: _Optional[int] = ..., dropped: _Optional[int] = ..., guest_key: _Optional[int] = ..., ticket: _Optional[int] = ..., restored_to: _Optional[int] = ...) -> None: ...
 
 class GroupRow(_message.Message):
     __slots__ = ("vhost", "user", "name", "pattern", "dropped", "restored_to")
@@ -224,3 +230,9 @@ class CommitRow(_message.Message):
     staged: bytes
     serial: int
     def __init__(self, user: _Optional[str] = ..., refusal: _Optional[bytes] = ..., staged: _Optional[bytes] = ..., serial: _Optional[int] = ...) -> None: ...
+
+class SpreadRow(_message.Message):
+    __slots__ = ("hub",)
+    HUB_FIELD_NUMBER: _ClassVar[int]
+    hub: int
+    def __init__(self, hub: _Optional[int] = ...) -> None: ...

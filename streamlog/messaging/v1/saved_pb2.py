@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from streamlog.messaging.v1 import rows_pb2 as streamlog_dot_messaging_dot_v1_dot_rows__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\"streamlog/messaging/v1/saved.proto\x12\x16streamlog.messaging.v1\x1a!streamlog/messaging/v1/rows.proto\"\x96\x03\n\nSavedPiece\x12\x33\n\x07session\x18\x01 \x01(\x0b\x32\".streamlog.messaging.v1.SessionRow\x12>\n\rsubscriptions\x18\x02 \x03(\x0b\x32\'.streamlog.messaging.v1.SubscriptionRow\x12\x33\n\x07message\x18\x03 \x01(\x0b\x32\".streamlog.messaging.v1.MessageRow\x12\x0e\n\x06number\x18\x04 \x01(\x04\x12\x35\n\x08retained\x18\x05 \x01(\x0b\x32#.streamlog.messaging.v1.RetainedRow\x12\x31\n\x06\x63opies\x18\x06 \x03(\x0b\x32!.streamlog.messaging.v1.SavedCopy\x12/\n\x05\x63hunk\x18\x07 \x01(\x0b\x32 .streamlog.messaging.v1.ChunkRow\x12\x33\n\x07\x62\x61\x63klog\x18\x08 \x03(\x0b\x32\".streamlog.messaging.v1.SavedPiece\"a\n\tSavedCopy\x12\x0f\n\x07mailbox\x18\x01 \x03(\t\x12\x11\n\tis_shared\x18\x02 \x01(\x08\x12\x0b\n\x03qos\x18\x03 \x01(\r\x12\x0e\n\x06retain\x18\x04 \x01(\x08\x12\x13\n\x0bidentifiers\x18\x05 \x03(\rb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\"streamlog/messaging/v1/saved.proto\x12\x16streamlog.messaging.v1\x1a!streamlog/messaging/v1/rows.proto\"\xa3\x03\n\nSavedPiece\x12\x33\n\x07session\x18\x01 \x01(\x0b\x32\".streamlog.messaging.v1.SessionRow\x12>\n\rsubscriptions\x18\x02 \x03(\x0b\x32\'.streamlog.messaging.v1.SubscriptionRow\x12\x33\n\x07message\x18\x03 \x01(\x0b\x32\".streamlog.messaging.v1.MessageRow\x12\x0e\n\x06number\x18\x04 \x01(\x04\x12\x35\n\x08retained\x18\x05 \x01(\x0b\x32#.streamlog.messaging.v1.RetainedRow\x12\x31\n\x06\x63opies\x18\x06 \x03(\x0b\x32!.streamlog.messaging.v1.SavedCopy\x12/\n\x05\x63hunk\x18\x07 \x01(\x0b\x32 .streamlog.messaging.v1.ChunkRow\x12\x33\n\x07\x62\x61\x63klog\x18\x08 \x03(\x0b\x32\".streamlog.messaging.v1.SavedPiece\x12\x0b\n\x03hub\x18\t \x01(\r\"a\n\tSavedCopy\x12\x0f\n\x07mailbox\x18\x01 \x03(\t\x12\x11\n\tis_shared\x18\x02 \x01(\x08\x12\x0b\n\x03qos\x18\x03 \x01(\r\x12\x0e\n\x06retain\x18\x04 \x01(\x08\x12\x13\n\x0bidentifiers\x18\x05 \x03(\rb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -33,7 +33,7 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'streamlog.messaging.v1.save
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
   _globals['_SAVEDPIECE']._serialized_start=98
-  _globals['_SAVEDPIECE']._serialized_end=504
-  _globals['_SAVEDCOPY']._serialized_start=506
-  _globals['_SAVEDCOPY']._serialized_end=603
+  _globals['_SAVEDPIECE']._serialized_end=517
+  _globals['_SAVEDCOPY']._serialized_start=519
+  _globals['_SAVEDCOPY']._serialized_end=616
 # @@protoc_insertion_point(module_scope)

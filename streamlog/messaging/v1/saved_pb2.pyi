@@ -7,7 +7,7 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class SavedPiece(_message.Message):
-    __slots__ = ("session", "subscriptions", "message", "number", "retained", "copies", "chunk", "backlog")
+    __slots__ = ("session", "subscriptions", "message", "number", "retained", "copies", "chunk", "backlog", "hub")
     SESSION_FIELD_NUMBER: _ClassVar[int]
     SUBSCRIPTIONS_FIELD_NUMBER: _ClassVar[int]
     MESSAGE_FIELD_NUMBER: _ClassVar[int]
@@ -16,6 +16,7 @@ class SavedPiece(_message.Message):
     COPIES_FIELD_NUMBER: _ClassVar[int]
     CHUNK_FIELD_NUMBER: _ClassVar[int]
     BACKLOG_FIELD_NUMBER: _ClassVar[int]
+    HUB_FIELD_NUMBER: _ClassVar[int]
     session: _rows_pb2.SessionRow
     subscriptions: _containers.RepeatedCompositeFieldContainer[_rows_pb2.SubscriptionRow]
     message: _rows_pb2.MessageRow
@@ -24,7 +25,8 @@ class SavedPiece(_message.Message):
     copies: _containers.RepeatedCompositeFieldContainer[SavedCopy]
     chunk: _rows_pb2.ChunkRow
     backlog: _containers.RepeatedCompositeFieldContainer[SavedPiece]
-    def __init__(self, session: _Optional[_Union[_rows_pb2.SessionRow, _Mapping]] = ..., subscriptions: _Optional[_Iterable[_Union[_rows_pb2.SubscriptionRow, _Mapping]]] = ..., message: _Optional[_Union[_rows_pb2.MessageRow, _Mapping]] = ..., number: _Optional[int] = ..., retained: _Optional[_Union[_rows_pb2.RetainedRow, _Mapping]] = ..., copies: _Optional[_Iterable[_Union[SavedCopy, _Mapping]]] = ..., chunk: _Optional[_Union[_rows_pb2.ChunkRow, _Mapping]] = ..., backlog: _Optional[_Iterable[_Union[SavedPiece, _Mapping]]] = ...) -> None: ...
+    hub: int
+    def __init__(self, session: _Optional[_Union[_rows_pb2.SessionRow, _Mapping]] = ..., subscriptions: _Optional[_Iterable[_Union[_rows_pb2.SubscriptionRow, _Mapping]]] = ..., message: _Optional[_Union[_rows_pb2.MessageRow, _Mapping]] = ..., number: _Optional[int] = ..., retained: _Optional[_Union[_rows_pb2.RetainedRow, _Mapping]] = ..., copies: _Optional[_Iterable[_Union[SavedCopy, _Mapping]]] = ..., chunk: _Optional[_Union[_rows_pb2.ChunkRow, _Mapping]] = ..., backlog: _Optional[_Iterable[_Union[SavedPiece, _Mapping]]] = ..., hub: _Optional[int] = ...) -> None: ...
 
 class SavedCopy(_message.Message):
     __slots__ = ("mailbox", "is_shared", "qos", "retain", "identifiers")

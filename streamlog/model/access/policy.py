@@ -34,7 +34,14 @@ from streamlog.model.access.entries import (
     User,
 )
 from streamlog.model.access.topic_filters import OWN_LEVEL, FilterAcls, levels_of
-from streamlog.model.internal_topics import ERASURES, MAILBOXES, MESSAGING, SCHEDULES, SCHEMAS
+from streamlog.model.internal_topics import (
+    ERASURES,
+    MAILBOXES,
+    MESSAGING,
+    SCHEDULES,
+    SCHEMAS,
+    SESSIONS,
+)
 from streamlog.model.messaging.names import TOPIC_EXCHANGE
 
 _IMPLY_DESCRIBE: Final = (Operation.READ, Operation.WRITE, Operation.DELETE, Operation.ALTER)
@@ -140,7 +147,7 @@ class Policy:
         allowing = None
         # These hold data of all topics, subjects or exchanges, whose ACLs a wildcard would bypass.
         by_name_only = (
-            name in (ERASURES, MAILBOXES, MESSAGING, SCHEDULES, SCHEMAS)
+            name in (ERASURES, MAILBOXES, MESSAGING, SCHEDULES, SCHEMAS, SESSIONS)
             and (operation, resource_type) == _READ_TOPIC
         )
         for principal in principals:

@@ -17,7 +17,10 @@ QUEUE: Final = "queue"
 EXCHANGE: Final = "exchange"
 TOPIC: Final = "topic"
 SUBSCRIBERS: Final = "subscribers"
-"""These are the kinds of destination of a binding. Only the hub makes the last kind (ADR 67)."""
+"""These are the kinds of destination of a binding. Only hubs make the last kind (ADR 67)."""
+RETAINED: Final = "retained"
+"""The destination that stands for the central hub, and after it all hubs that want the message."""
+HUB_KINDS: Final = (SUBSCRIBERS, RETAINED)
 LIVE: Final = "live"
 """The destination that stands for all live routes. The router finds it without a binding."""
 EXACT: Final = "exact"
@@ -98,6 +101,7 @@ class Binding(NamedTuple):
     arguments: str = "{}"
     owner: str = ""
     owner_roles: tuple[str, ...] = ()
+    stamp: tuple[int, ...] = ()
 
 
 class Member(NamedTuple):

@@ -381,7 +381,7 @@ class NodeConfig:
     groups_replication_factor: int = setting(
         IntegerSetting(3, 1, 7),
         "The number of replicas per partition of the internal topics __consumer_offsets,"
-        " __queues, __schedules, __schemas, __erasures, __messaging and __mailboxes."
+        " __queues, __schedules, __schemas, __erasures, __messaging, __sessions and __mailboxes."
         " The value applies when this node creates one of"
         " those topics."
         " A cluster with fewer hosts uses one replica per host.",
@@ -412,6 +412,12 @@ class NodeConfig:
         " then, and that message takes longer.",
         live=True,
     )
+    mqtt_session_partitions: int = setting(
+        IntegerSetting(6, 0, 64),
+        "The number of partitions of the internal topic __sessions, over which MQTT's sessions are"
+        " spread. The first client that connects to a cluster of three or more nodes creates it, and"
+        " the number cannot change afterwards. With 0 on all nodes, one node keeps all sessions.",
+    )
     mqtt_backlog_max_bytes: int = setting(
         IntegerSetting(4 * GIB, KIB, 1 << 40),
         "How much may wait for one MQTT session or shared subscription. Each QoS 1 or 2 message"
@@ -422,8 +428,8 @@ class NodeConfig:
     mqtt_backlog_overflow: str = setting(
         ChoiceSetting("refuse", ("refuse", "drop")),
         "What happens to a message when one of its MQTT subscribers has reached"
-        " mqtt.backlog.max.bytes. With refuse, its publisher gets an error, and no MQTT subscriber"
-        " gets it. With drop, the full subscriber misses it, which is counted and logged.",
+        " mqtt.backlog.max.bytes. With refuse, its publisher gets an error. With drop, the full"
+        " subscriber misses it, which is counted and logged.",
         live=True,
     )
     groups_consumer_session_timeout_ms: int = setting(

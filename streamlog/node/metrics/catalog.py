@@ -1093,15 +1093,15 @@ SECTIONS: Final[tuple[tuple[str, tuple[MetricInfo, ...]], ...]] = (
             MetricInfo(
                 "streamlog_mqtt_sessions",
                 _G,
-                "Sessions of connected and offline clients. Only the leader of __messaging reports"
-                " the metrics of MQTT.",
+                "Sessions of connected and offline clients. Each node reports the metrics of MQTT"
+                " for the partitions of __sessions and __messaging that it leads.",
                 "If it keeps growing, clients with persistent sessions use changing client ids.",
             ),
             MetricInfo(
                 "streamlog_mqtt_full_sessions",
                 _G,
                 "Sessions and shared subscriptions that are at least 80% full.",
-                "A full one drops new messages. Connect its client, or delete the session.",
+                "A full one refuses or drops new messages. Connect its client, or delete the session.",
             ),
             MetricInfo(
                 "streamlog_mqtt_retained_messages",
@@ -1112,7 +1112,7 @@ SECTIONS: Final[tuple[tuple[str, tuple[MetricInfo, ...]], ...]] = (
             MetricInfo(
                 "streamlog_mqtt_stuck_destinations",
                 _G,
-                "Topics and queues that have kept QoS 2 messages or wills waiting for 10 s.",
+                "Topics, queues and partitions of sessions that have kept MQTT messages waiting for 10 s.",
                 "Look for partitions without a leader, and for full disks.",
             ),
             MetricInfo(

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from typing import Final
 
-from streamlog.messaging.hub.inspection import totals
+from streamlog.messaging.hub.inspection import joined_totals, totals
 from streamlog.messaging.hub.leader import Hub
 from streamlog.messaging.messaging import Messaging
 from streamlog.model.messaging import deaths
@@ -49,15 +49,15 @@ def sample_messaging(samples: Samples, messaging: Messaging) -> None:
     protocols = Counter(each.details.get("protocol", "") for each in sessions)
     for protocol, count in protocols.items():
         samples.number("streamlog_messaging_protocol_connections", count, protocol)
-    if core.seat.hub is not None:
-        _sample_hub(samples, core.seat.hub, core.clock.monotonic_ms())
+    if core.seat.hubs:
+        _sample_hubs(samples, list(core.seat.hubs.values()), core.clock.monotonic_ms())
 
 
-def _sample_hub(samples: Samples, hub: Hub, now_ms: float) -> None:
-    found = totals(hub, now_ms)
+def _sample_hubs(samples: Samples, hubs: list[Hub], now_ms: float) -> None:
+    found = joined_totals([totals(each, now_ms) for each in hubs])
     samples.number("streamlog_mqtt_sessions", found.sessions)
-    mailboxes = hub.state.mailboxes
-    full = sum(map(mailboxes.is_nearly_full, mailboxes.with_messages))
+    mailboxes = [each.state.mailboxes for each in hubs]
+    full = sum(sum(map(each.is_nearly_full, each.with_messages)) for each in mailboxes)
     samples.number("streamlog_mqtt_full_sessions", full)
     samples.number("streamlog_mqtt_retained_messages", found.retained)
     samples.number("streamlog_mqtt_stuck_destinations", len(found.problems))

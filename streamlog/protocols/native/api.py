@@ -122,6 +122,7 @@ class NativeApi:
             registry,
             erasures,
             messaging.core.replicas,
+            messaging.core.session_replicas,
         )
         cuts = Cuts(
             cluster,

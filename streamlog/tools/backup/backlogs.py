@@ -39,17 +39,17 @@ class SavedBacklogs:
 
     def __init__(self, file: IO[bytes]) -> None:
         self._file, self._decompressor = file, new_decompressor()
-        self._batches: list[tuple[int, int, int, BatchHeader]] = []
-        """The first offset of each batch, the place and the size of its payload, and its header."""
+        self._batches: list[tuple[tuple[int, int], int, int, BatchHeader]] = []
+        """Each batch's partition and first offset, the place and size of its payload, and its header."""
         self._records = lru_cache(CACHED_BATCHES)(self._decoded)
 
-    def add(self, frames: bytes) -> None:
+    def add(self, partition: int, frames: bytes) -> None:
         """Take the next frames. Raises OSError."""
         for at, header in iterate_frames(frames):
             if header.record_count and not header.control:
                 place = self._file.tell()
                 size_bytes = self._file.write(header.payload(frames, at))
-                self._batches.append((header.base_offset, place, size_bytes, header))
+                self._batches.append(((partition, header.base_offset), place, size_bytes, header))
         self._file.flush()
 
     def filled(self, piece: SavedPiece) -> SavedPiece:
@@ -58,20 +58,22 @@ class SavedBacklogs:
             return piece
         filled = SavedPiece(chunk={}, number=piece.number, copies=piece.copies)
         for entry in decode_index(piece.chunk.index):
-            index = bisect_right(self._batches, entry.offset, key=lambda each: each[0]) - 1
-            record = self._records(index).get(entry.offset) if index >= 0 else None
+            index = (
+                bisect_right(self._batches, at := (piece.hub, entry.offset), key=lambda e: e[0]) - 1
+            )
+            record = self._records(index).get(at) if index >= 0 else None
             if (message := message_in(record, entry)) is not None:
                 qos, retain, identifiers = entry.options
                 copy = filled.backlog.add(message=message).copies.add(qos=qos, retain=retain)
                 copy.mailbox[:], copy.identifiers[:] = piece.copies[0].mailbox, identifiers
         return filled
 
-    def _decoded(self, index: int) -> dict[int, Record]:
-        base_offset, place, size_bytes, header = self._batches[index]
+    def _decoded(self, index: int) -> dict[tuple[int, int], Record]:
+        (partition, base_offset), place, size_bytes, header = self._batches[index]
         self._file.seek(place)
         about = header.codec, header.uncompressed_bytes, self._decompressor
         records = decode_payload(self._file.read(size_bytes), *about).records
-        return {base_offset + each.offset_delta: each for each in records}
+        return {(partition, base_offset + each.offset_delta): each for each in records}
 
 
 @asynccontextmanager
@@ -81,10 +83,13 @@ async def saved_backlogs(
     """Read the result of `needed_topics`. Raises CommandFailed or StoreFailed."""
     with tempfile.SpooledTemporaryFile(1 << 20) as file:
         backlogs = SavedBacklogs(file)
-        for chunk in [each for topic in topics for each in topic.partitions[0].chunks]:
+        partitions = [each for topic in topics for each in enumerate(topic.partitions)]
+        for number, chunk in [
+            (n, each) for n, partition in partitions for each in partition.chunks
+        ]:
             frames = await repository.read(chunk.part, "the waiting messages of MQTT sessions")
             try:
-                backlogs.add(frames)
+                backlogs.add(number, frames)
             except OSError as error:
                 why = f"the waiting messages of MQTT sessions do not fit into a temporary file: {error}"
                 raise CommandFailed(f"{why}; set TMPDIR to a folder with more room") from None

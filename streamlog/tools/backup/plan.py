@@ -15,6 +15,7 @@ from streamlog.backup.v1.manifest_pb2 import Manifest, SavedTopic
 from streamlog.backup.v1.state_pb2 import State
 from streamlog.cluster.metadata.stored_access import entries_from_proto
 from streamlog.messaging.catalog.state import decode_entry
+from streamlog.messaging.hub.saved import RESTORED_KEY, merged
 from streamlog.messaging.v1.saved_pb2 import SavedPiece
 from streamlog.model import internal_topics
 from streamlog.model.access.entries import OIDC
@@ -281,8 +282,10 @@ def _plan_hub(plan: Plan, saved: State, present: State, users: set[str]) -> None
             return piece.session.vhost, piece.session.user, piece.session.client_id
         return piece.retained.vhost, piece.retained.key
 
-    existing, unknown = set(map(key_of, present.hub)), set[str]()
-    for piece in saved.hub:
+    # An interrupted restore may have left a session without its guest.
+    existing = {key_of(e) for e in merged(present.hub) if e.session.guest_key != RESTORED_KEY}
+    unknown = set[str]()
+    for piece in merged(saved.hub):
         if (user := piece.session.user) not in users and not user.startswith(OIDC):
             unknown.add(user)
         elif piece.HasField("chunk") or key_of(piece) not in existing:

@@ -22,7 +22,7 @@ from streamlog.model.batch import read_place
 from streamlog.model.cluster_version import version_needed
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.errors import Reason
-from streamlog.model.internal_topics import ERASURES
+from streamlog.model.internal_topics import ERASURES, SESSIONS
 from streamlog.model.settings.topic import RESTORE_IN_PROGRESS
 from streamlog.storage.history.rewriter import SPAN_MAX
 from streamlog.tools.backup.backlogs import needed_topics, saved_backlogs
@@ -66,6 +66,8 @@ class Restorer:
         repository, saved = self._repository, State()
         target = await self._calls.cut(["*"], {})
         wanted = [SOURCES[kind] for kind in choice.kinds]
+        if "messaging" in choice.kinds:
+            wanted.append(SESSIONS)
         if not choice.ignores_schemas:
             wanted.append(SOURCES["schemas"])
         for source, state in sorted(manifest.states.items()):

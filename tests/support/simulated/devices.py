@@ -14,19 +14,27 @@ def will(key="status", delay_s=0, **properties):
     return Will(envelope(key, **properties), b"gone", delay_s)
 
 
-def hub_node(world):
-    """Return the number of the node that runs the hub."""
+def hub_node(world, hub=0):
+    """Return the number of the node that runs a hub."""
 
     def leading():
         alive = [n for n in range(1, len(world.cluster.addresses) + 1) if world.node(n).life]
-        return [n for n in alive if world.parts(n).messaging.core.seat.hub]
+        return [n for n in alive if hub in world.parts(n).messaging.core.seat.hubs]
 
     world.wait(lambda: len(leading()) == 1)
     return leading()[0]
 
 
-def hub_state(world):
-    return world.parts(hub_node(world)).messaging.core.seat.hub.state
+def home_of(world, name="d", user="admin"):
+    """Return the hub of a session. A first client makes the cluster spread its sessions."""
+    directory = world.parts(1).messaging.core.uplinks.directory
+    if len(directory.hubs) == 1:
+        Device(world, "first", expiry_s=0).drop()
+    return directory.home_of("/", user, name)
+
+
+def hub_state(world, hub=0):
+    return world.parts(hub_node(world, hub)).messaging.core.seat.hubs[hub].state
 
 
 class Device:

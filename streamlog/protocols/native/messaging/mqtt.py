@@ -1,8 +1,8 @@
-"""Serves MqttService. Any node checks a request, and passes it to the node that runs the hub."""
+"""Serves MqttService. Any node checks a request, and passes it to the hubs that it concerns."""
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterable
 from functools import partial
 from typing import Any, Final
 
@@ -14,11 +14,13 @@ from streamlog.access.permit import require
 from streamlog.messaging.core import Core
 from streamlog.messaging.guard import KEY, PATTERN, needed
 from streamlog.messaging.hub import inspection
+from streamlog.messaging.hub.directory import CENTRAL
 from streamlog.model.cluster_version import DEVICES
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.mqtt_topics import pattern_of_filter
 from streamlog.model.messaging.names import check_name
 from streamlog.partitions.leader_calls import LeaderCalls, unavailable
+from streamlog.partitions.partition import Partition
 from streamlog.protocols.native.messaging.pages import (
     PAGE_BYTES,
     PAGE_SIZE_MAX,
@@ -37,10 +39,10 @@ PAYLOAD_BYTES_MAX: Final = 1 << 20
 
 
 class MqttService:
-    """The management API of the hub on one node."""
+    """The management API of the hubs on one node."""
 
     def __init__(self, core: Core, calls: LeaderCalls) -> None:
-        self._core, self._calls, self._hub = core, calls, core.seat.running
+        self._core, self._hub = core, core.seat.running
         calls.register("DescribeMqtt", pb.DescribeMqttRequest, self._describe)
         calls.register("ListMqttSessions", pb.ListMqttSessionsRequest, self._sessions)
         calls.register("DeleteMqttSession", pb.DeleteMqttSessionRequest, self._delete_session)
@@ -68,37 +70,55 @@ class MqttService:
         if topic is None:
             self._check_vhost(getattr(request, "vhost", ""))
             return response()
-        return await self._calls.call(
-            (topic.topic_id, 0), method, request, response, owner_of(call)
-        )
+        uplinks = self._core.uplinks
+
+        async def ask(hubs: Iterable[int]) -> list[Any]:
+            return [
+                await uplinks[each].call(method, request, response, owner_of(call)) for each in hubs
+            ]
+
+        match request:
+            case pb.DescribeMqttRequest():
+                return inspection.joined_totals(await ask(uplinks.directory.hubs))
+            case pb.ListMqttSessionsRequest():
+                pages = await ask(uplinks.directory.hubs)
+                page, token = await _page(request, inspection.joined_sessions(pages))
+                if not token and any(each.next_page_token for each in pages):
+                    token = token_of(inspection.place_of(page[-1]))
+                return pb.ListMqttSessionsResponse(sessions=page, next_page_token=token)
+            case pb.DeleteMqttSessionRequest():
+                home = uplinks.directory.home_of(request.vhost, request.user, request.client_id)
+                answers = await ask(dict.fromkeys((home, CENTRAL)))
+                return pb.DeleteMqttSessionResponse(deleted=any(each.deleted for each in answers))
+        return await uplinks[CENTRAL].call(method, request, response, owner_of(call))
 
     def _check_vhost(self, vhost: str) -> None:
         if vhost:
             self._core.mirror.topology.require_vhost(vhost)
 
-    # These run at the hub's node.
+    # These run at a hub's node.
 
-    async def _describe(self, _at: object, _: pb.DescribeMqttRequest) -> Message:
-        return inspection.totals(self._hub(), self._core.clock.monotonic_ms())
+    async def _describe(self, at: Partition, _: pb.DescribeMqttRequest) -> Message:
+        return inspection.totals(self._hub(at), self._core.clock.monotonic_ms())
 
-    async def _sessions(self, _: object, request: pb.ListMqttSessionsRequest) -> Message:
-        state, after = self._hub().state, key_in(request.page_token)
+    async def _sessions(self, at: Partition, request: pb.ListMqttSessionsRequest) -> Message:
+        state, after = self._hub(at).state, key_in(request.page_token)
         self._check_vhost(request.vhost)
         found = inspection.sessions(state, self._core.mirror.topology, request, after)
         page, token = await _page(request, found)
         return pb.ListMqttSessionsResponse(sessions=page, next_page_token=token)
 
-    async def _delete_session(self, _: object, request: pb.DeleteMqttSessionRequest) -> Message:
-        hub, why = self._hub(), unavailable("an operator has deleted the session")
+    async def _delete_session(self, at: Partition, request: pb.DeleteMqttSessionRequest) -> Message:
+        hub, why = self._hub(at), unavailable("an operator has deleted the session")
         self._check_vhost(request.vhost)
         found = hub.state.by_vhost.get(request.vhost, {}).get((request.user, request.client_id))
         deleted = found and await inspection.end_sessions(hub, [found], why)
         return pb.DeleteMqttSessionResponse(deleted=bool(deleted))
 
     async def _retained(
-        self, _: object, request: pb.ListRetainedMessagesRequest, caller: Owner | None
+        self, at: Partition, request: pb.ListRetainedMessagesRequest, caller: Owner | None
     ) -> Message:
-        state, pattern = self._hub().state, pattern_of_filter(request.topic_filter)
+        state, pattern = self._hub(at).state, pattern_of_filter(request.topic_filter)
         self._check_vhost(request.vhost)
 
         def may_read(vhost: str, key: str) -> bool:
@@ -115,9 +135,9 @@ class MqttService:
         return pb.ListRetainedMessagesResponse(messages=page, next_page_token=token)
 
     async def _delete_retained(
-        self, _: object, request: pb.DeleteRetainedMessagesRequest
+        self, at: Partition, request: pb.DeleteRetainedMessagesRequest
     ) -> Message:
-        hub, pattern = self._hub(), pattern_of_filter(request.topic_filter)
+        hub, pattern = self._hub(at), pattern_of_filter(request.topic_filter)
         self._check_vhost(request.vhost)
         found = [row async for _, row in inspection.retained(hub.state, request.vhost, pattern)]
         if not request.validate_only:

@@ -34,3 +34,6 @@ def test_a_filter_finds_exactly_its_topics(names, text):
     expected = sorted(each for each in names if matches(text.split("/"), each.split("/")))
     assert sorted(topic_of_key(r.key) for r in retained.matching("/", pattern) if r) == expected
     assert sorted(each for each in names if trie.match(key_of_topic(each), {})) == expected
+    found = [r.key for r in retained.matching("/", pattern) if r]
+    for count, key in enumerate(found, 1):
+        assert [r.key for r in retained.matching("/", pattern, f".{key}.") if r] == found[count:]

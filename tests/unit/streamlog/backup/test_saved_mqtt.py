@@ -125,3 +125,28 @@ def test_a_restore_stops_at_a_full_backlog_although_the_cluster_may_drop(world, 
     first = (away := Device(target, "away")).drain()
     target.restore()
     assert first + away.drain() == sent
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("partitions", [0, 2])
+def test_spread_sessions_return_with_any_number_of_hubs(make_world, monkeypatch, partitions):
+    monkeypatch.setattr(spill, "SPILL_BYTES", 4_000)
+    world, names = make_world(nodes=3, mqtt_session_partitions=3), list("abcdef")
+    for name in names:
+        offline(world, name)
+    (worker := Device(world, "worker", receive_max=2)).subscribe(group="g")
+    worker.subscribe("own")
+    (sender := Device(world)).publish(*(sent := incompressible(20)), retain=1)
+    worker.drop()
+    sender.publish(b"own", key="own")
+    world.run(1)
+    assert len(world.parts(1).cluster.view.topic(MAILBOXES).partitions) > 2
+    world.save()
+
+    target = make_world(source=world, nodes=3, mqtt_session_partitions=partitions)
+    send(target, target.restore().state.hub)
+    target.run(2)
+    assert [Device(target, name).drain() for name in names] == [sent] * 6
+    assert sorted(Device(target, "worker").drain()) == sorted([*sent, b"own"])
+    (late := Device(target, "late")).subscribe()
+    assert late.drain() == sent[-1:]

@@ -6,7 +6,7 @@ import pytest
 
 from streamlog.messaging.hub import inspection
 from tests.support.doctor_commands import proves
-from tests.support.simulated.devices import Device, hub_node, hub_state, will
+from tests.support.simulated.devices import Device, home_of, hub_node, hub_state, will
 from tests.support.simulated.messaging_operator import operated
 from tests.support.simulated.messaging_world import subscribe_durably
 from tests.unit.streamlog.messaging.test_messaging_metrics import scrape
@@ -215,8 +215,7 @@ def test_limits_that_are_nearly_reached_are_reported(world):
 @pytest.mark.long
 def test_a_topic_that_holds_up_qos_2_is_reported():
     with operated(3) as world:
-        Device(world).drop()
-        hub = hub_node(world)
+        hub = hub_node(world, home_of(world))
         world.type("streamlog topic create lone -p 3 --replication-factor 1")
         world.type("streamlog mqtt bind '#' --to-topic lone")
         world.kill(hub % 3 + 1)
@@ -229,3 +228,19 @@ def test_a_topic_that_holds_up_qos_2_is_reported():
         (found,) = [each for each in world.findings() if each.check == "mqtt_not_forwarded"]
         assert "the topic 'lone' has not stored" in found.problem
         assert scrape(world, hub)["mqtt_stuck_destinations"] == 1
+
+
+@pytest.mark.long
+def test_the_sessions_of_all_hubs_are_listed_counted_and_deleted(monkeypatch):
+    monkeypatch.setattr("streamlog.protocols.native.messaging.mqtt.PAGE_SIZE_MAX", 2)
+    with operated(3) as world:
+        for name in (names := [f"d{n:02}" for n in range(15)]):
+            Device(world, name).subscribe(group="g" * (name < "d03"))
+        Device(world, "d01").subscribe("b")
+        listed = world.json("mqtt session list")
+        assert [each["client_id"] for each in listed] == [*names, "$share/g/a"]
+        described = world.type("streamlog mqtt session describe d01")
+        assert ("$share/g/a" in described, "connected" in described) == (True, True)
+        assert sum(scrape(world, node)["mqtt_sessions"] for node in (1, 2, 3)) == 15
+        world.type("streamlog mqtt session delete d01 --yes")
+        assert (len(world.json("mqtt session list")), len(hub_state(world).guests)) == (15, 2)

@@ -11,7 +11,7 @@ from streamlog.model.cluster_version import MAILBOXES_ON_DISK
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.internal_topics import MAILBOXES
 from tests.support.cluster_versions import release_with
-from tests.support.simulated.devices import Device, hub_node, hub_state, will
+from tests.support.simulated.devices import Device, home_of, hub_node, hub_state, will
 from tests.support.simulated.messaging_world import MessagingWorld, reason_of
 from tests.unit.streamlog.messaging.test_bundle import commit
 
@@ -95,18 +95,18 @@ def test_messages_in_flight_are_repeated_before_those_from_the_disk(world):
 @pytest.mark.long
 def test_a_backlog_survives_the_loss_of_the_hub_while_it_is_written_and_read(three):
     offline(three)
-    sent = incompressible(60)
+    sent, home = incompressible(60), home_of(three, "away")
     for part in (sent[:30], sent[30:]):
-        assert set(Device(three, node=hub_node(three) % 3 + 1).publish(*part)) == {"OK"}
-        three.kill(lost := hub_node(three))
+        assert set(Device(three, node=hub_node(three, home) % 3 + 1).publish(*part)) == {"OK"}
+        three.kill(lost := hub_node(three, home))
         three.run(8)
         three.cluster.start(three.node(lost))
         three.run(5)
-    back = Device(three, "away", node=hub_node(three) % 3 + 1, receive_max=3)
+    back = Device(three, "away", node=hub_node(three, home) % 3 + 1, receive_max=3)
     first = back.take()
     for each in first:
         back.do(back.client.acknowledge, each.packet_id, 1)
-    three.kill(hub_node(three))
+    three.kill(hub_node(three, home))
     three.run(8)
     assert [each.message.body for each in first] + back.drain() == sent
 

@@ -90,7 +90,7 @@ def test_a_slow_reader_loses_only_qos_0(world, monkeypatch):
     device.publish(*[bytes(60_000)] * 5, qos=0)
     device.publish(b"kept")
     assert device.drain() == [bytes(60_000), bytes(60_000), b"kept"]
-    assert world.parts(1).messaging.core.uplink.untaken_bytes == 0
+    assert world.parts(1).messaging.core.uplinks.untaken_bytes == 0
 
 
 def test_limits_refuse_new_things_and_allow_existing_ones_to_change(world):
@@ -246,18 +246,18 @@ def test_a_user_who_was_deleted_while_no_hub_ran_is_recreated_only_after_its_ret
     Device(world, user="u").drop()
     subscribe_durably(world.connect(user="u"))
     core = world.parts(1).messaging.core
-    hub, core.seat.hub = core.seat.hub, None
+    hub = core.seat.hubs.pop(0)
     world.alter(remove=[User("u", ())])
     world.alter(User("admin", ()), replace_users=True)
-    with pytest.raises(CallFailed, match="only while __messaging has a leader"):
+    with pytest.raises(CallFailed, match="only while all MQTT sessions have leaders"):
         world.alter(User("u", ()))
-    world.scheduler.call_later(1, lambda: setattr(core.seat, "hub", hub))
+    world.scheduler.call_later(1, lambda: core.seat.hubs.update({0: hub}))
     world.alter(User("u", ()))
     assert (hub.state.shares.holdings(), core.mirror.topology.queues) == ({}, {})
 
 
 def test_a_commit_that_keeps_failing_is_logged(world, monkeypatch, caplog):
-    device, replica = Device(world), world.parts(1).messaging.core.seat.hub._replica
+    device, replica = Device(world), world.parts(1).messaging.core.seat.hubs[0]._replica
 
     async def refuse(_):
         raise StreamlogError(Reason.OVERLOADED, "no room")

@@ -2,16 +2,25 @@
 
 import pytest
 
+from jepsen_like.sim.ports.scheduler import silence
 from streamlog.messaging.hub.forwards import Forwards
 from streamlog.messaging.session import Terms
-from tests.support.simulated.devices import Device, hub_node, will
-from tests.support.simulated.messaging_world import numbered
+from tests.support.simulated.devices import Device, home_of, hub_node, will
+from tests.support.simulated.messaging_world import MessagingWorld, numbered
 from tests.support.simulated.queue_world import values
 
 
+@pytest.fixture(params=[0, 2], ids=["one hub", "spread"])
+def three(request):
+    with silence():
+        yield (world := MessagingWorld(nodes=3, mqtt_session_partitions=request.param))
+        world.dispose()
+
+
 def hub_and_another(world):
-    world.connect()
-    return (hub := hub_node(world)), hub % 3 + 1
+    """Return the node of the session "d", and one that runs neither its hub nor the catalog."""
+    hub = hub_node(world, home_of(world))
+    return hub, min({1, 2, 3} - {hub, hub_node(world)})
 
 
 def wire(world, node, action):
@@ -51,7 +60,7 @@ def test_qos_2_is_stored_once_if_the_hub_dies_just_after_forwarding_it(three, mo
 
     monkeypatch.setattr(Forwards, "finish_batch", stall_once)
     assert device.publish(*numbered(0, 3), qos=2) == ["OK"] * 3
-    assert hub_node(three) != hub
+    assert hub_node(three, home_of(three)) != hub
     wire(three, hub, "unblock")
     three.run(3)
     assert values(three.receive()) == numbered(0, 3)
@@ -97,10 +106,12 @@ def test_a_batch_is_applied_once_although_its_node_was_given_up(three):
     hub, other = hub_and_another(three)
     device, sender = Device(three, node=hub), three.connect(other)
     device.subscribe()
-    three.fabric.block(three.node(hub).host, three.node(other).host)
+    for each in (leaders := {hub, hub_node(three)}):
+        three.fabric.block(three.node(each).host, three.node(other).host)
     sender.send(b"m", exchange="amq.topic", key="a")
     assert device.drain(10) == [b"m"]
-    three.fabric.unblock(three.node(hub).host, three.node(other).host)
+    for each in leaders:
+        three.fabric.unblock(three.node(each).host, three.node(other).host)
     assert (device.drain(10), sender.outcomes) == ([], {1: "OK"})
 
 

@@ -11,7 +11,7 @@ from streamlog.client import Admin, Security
 from streamlog.model.cluster_version import MESSAGING
 from streamlog.model.errors import StreamlogError
 from tests.support.cluster_versions import release_with
-from tests.support.simulated.devices import Device, hub_node
+from tests.support.simulated.devices import Device, home_of, hub_node
 from tests.support.simulated.messaging_world import MessagingWorld, bodies, numbered
 
 
@@ -66,16 +66,15 @@ def test_the_messages_of_sessions_leave_the_reserve_of_a_full_disk_alone(world):
 def test_the_hub_accepts_messages_as_soon_as_its_own_disk_has_room(world):
     device = Device(world)
     device.subscribe()
-    world.parts(1).messaging.core.seat.hub.catalog.full_nodes.add(1)  # The next report corrects it.
+    world.parts(1).messaging.core.mirror.full_nodes.add(1)  # The next report corrects it.
     assert device.publish(b"m") == ["OK"]
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("second", ["full", "dead"])
 def test_messages_are_refused_when_they_would_need_the_reserve_of_a_follower(three, second):
-    three.connect()
-    first, other = sorted({1, 2, 3} - {hub := hub_node(three)})
-    device, sender = Device(three, node=hub), Device(three, "s", hub)
+    first, other = sorted({1, 2, 3} - {hub := hub_node(three, home_of(three))})
+    device = sender = Device(three, node=hub)
     device.subscribe()
     capacity_bytes = three.node(first).disk.faults.capacity_bytes
 

@@ -1,0 +1,89 @@
+"""Gives a new subscription the retained messages, which its node fetches from the central hub.
+
+A *watch* notes the retained messages that pass this hub while the node is fetching. They replace the
+fetched ones, and the subscription begins in the same step. The central hub keeps each retained
+message before any other hub gets it.
+
+Invariant: each retained message is fetched, noted, or delivered to the subscription.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from streamlog.messaging.hub.routes import Route
+from streamlog.messaging.hub.rows import Message, Retained, Rows, Session
+from streamlog.messaging.v1 import hub_pb2 as pb
+from streamlog.partitions.leader_calls import unavailable
+
+FETCHED_MAX: Final = 100
+
+_Noted = dict[str, tuple[int, Retained | None]]
+"""The position and the newest message of each key. None stands for a deletion."""
+
+
+class Watches:
+    """The watches of one hub. They are not stored, because a node repeats a subscription that fails."""
+
+    def __init__(self, rows: Rows) -> None:
+        self._rows = rows
+        self.by_route: dict[Route, dict[Session, _Noted]] = {}
+        self._patterns: dict[Session, dict[str, None]] = {}
+        self._fetched: dict[int, Message] = {}
+        """The latest messages by their numbers at the central hub, so that sessions share them."""
+
+    def begin(self, session: Session, pattern: str) -> None:
+        """Begin a watch, or begin it again. Every node must have its route."""
+        self.by_route.setdefault((session.vhost, pattern), {})[session] = {}
+        self._patterns.setdefault(session, {})[pattern] = None
+
+    def note(self, routes: Iterable[Route], key: str, position: int, new: Retained | None) -> None:
+        """Take note of a retained message that matches these routes."""
+        for route in routes:
+            for noted in self.by_route.get(route, {}).values():
+                noted[key] = position, new
+
+    def current(self, session: Session, pattern: str, page: pb.RetainedPage) -> list[Retained]:
+        """Return the messages to send for a page. Raises LEADER_NOT_AVAILABLE if the watch is lost."""
+        if (noted := self.by_route.get((session.vhost, pattern), {}).get(session)) is None:
+            raise unavailable("the session's hub has changed during the subscription")
+        newer = {key: each for key, (at, each) in noted.items() if not 0 < at <= page.position}
+        found = [
+            Retained(
+                session.vhost,
+                row.key,
+                "",
+                self._shared(row.message, Message(message.record, message.expires_at_ms)),
+                row.qos,
+            )
+            for row, message in zip(page.rows, page.messages, strict=True)
+            if row.key not in newer
+        ]
+        return found if page.after else [*found, *filter(None, newer.values())]
+
+    def _shared(self, number: int, new: Message) -> Message:
+        known = self._fetched.get(number)
+        if known and self._rows.all.get(known.number) is known:
+            return known
+        self._fetched[number] = new
+        return new
+
+    def end(self, session: Session, pattern: str | None = None) -> list[Route]:
+        """End one or all of a session's watches, and return their routes."""
+        patterns = self._patterns.get(session, {})
+        routes = [(session.vhost, each) for each in patterns if pattern in (None, each)]
+        for route in routes:
+            del self.by_route[route][session], patterns[route[1]]
+            if not self.by_route[route]:
+                del self.by_route[route]
+        if not patterns:
+            self._patterns.pop(session, None)
+        return routes
+
+    def tidy(self) -> None:
+        """Forget the fetched messages that no mailbox holds."""
+        if self._fetched:
+            rows = self._rows.all
+            held = [each for each in self._fetched.items() if rows.get(each[1].number) is each[1]]
+            self._fetched = dict(held[-FETCHED_MAX:])

@@ -10,14 +10,14 @@ These modules run at a client's node:
 
 These run at a hub's node:
 - `seat` starts hubs, and `leader` runs the rounds of one. `deleted_users` and `guests` clear up.
-- `sessions` applies the operations of clients, and `rows` defines what is stored.
+- `operations` applies the operations of clients to the `sessions`, and `rows` defines what is stored.
 - `subscriptions` finds a message's subscribers, and `routes` has the catalog send it to the hub.
 - `mailboxes` holds QoS 1 and 2 messages for subscribers. `retained` holds retained messages, and
   `watches` gives them to the subscriptions of other hubs.
 - `chunks` replaces waiting messages by their offsets in `__mailboxes`, in the form of `chunk_index`.
   `spill` writes, reads and trims that topic.
-- `forwards` takes QoS 2 messages, wills and transactions to hubs, topics and queues exactly once.
-  `participant` connects it to the coordinators of transactions.
+- `forwards` takes messages to other hubs, topics and queues exactly once.
+- `commits` holds the messages of transactions, and `participant` connects it to their coordinators.
 - `inspection` lists and deletes sessions and retained messages for operators, and `saved` backs
   them up and restores them.
 - `audiences` collects the notices for each node.

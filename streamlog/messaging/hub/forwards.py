@@ -1,4 +1,4 @@
-"""Publishes QoS 2 messages, wills and transactions exactly once, to hubs, topics and queues.
+"""Publishes QoS 2 messages, retained messages and wills exactly once, to hubs, topics and queues.
 
 One commit stores a message's receipt, its copies, and a *forward* for each other destination. The
 forwards of a destination are sent in batches, each with a *stamp* that identifies a repetition.
@@ -14,7 +14,7 @@ from __future__ import annotations
 
 import zlib
 from collections import Counter, deque
-from itertools import takewhile
+from itertools import islice, takewhile
 from typing import Final
 
 from streamlog.messaging.catalog.router import route
@@ -35,19 +35,16 @@ from streamlog.messaging.hub.subscriptions import Subscriptions, Surroundings
 from streamlog.messaging.outlets import BATCH_BYTES, BATCH_RECORDS, Refusals, Stamp
 from streamlog.messaging.v1 import hub_pb2 as pb
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.messaging.entries import HUB_KINDS, RETAINED, SUBSCRIBERS, TOPIC, Binding
+from streamlog.model.messaging.entries import HUB_KINDS, RETAINED, TOPIC, Binding
 from streamlog.model.messaging.envelope import opened
 from streamlog.model.shares import Shares
-from streamlog.partitions.leader_calls import unavailable
-from streamlog.serving.error_mapping import from_proto, to_proto
+from streamlog.serving.error_mapping import to_proto
 from streamlog.v1.error_pb2 import Error
 
 FORWARDS_BYTES_MAX: Final = 64 << 20
-"""The limit for the forwards and the receipts together."""
+"""The limit for the forwards, the receipts and the commits together."""
 REFUSED_MS: Final = 300_000
 """How long the receipt of a refused message is kept, because its client will not release it."""
-UNCOLLECTED_MS: Final = 3_600_000
-"""How long the outcome of a transaction waits for its node."""
 
 
 class Forwards:
@@ -63,22 +60,9 @@ class Forwards:
         """The destinations in `waiting` for which nobody sends batches yet."""
         self._at_central = Counter[tuple[str, str, str]]()
         """How many forwards of the kind RETAINED each session has, by its name."""
-        self.staged: dict[int, tuple[str, Commit]] = {}
-        """The transactional id and the messages of each producer id that waits for a marker."""
 
-    def index(self, row: Receipt | Commit | Forward) -> None:
+    def index(self, row: Receipt | Forward) -> None:
         """Make a saved row take effect."""
-        if isinstance(row, Commit):
-            if row.staged:
-                request = pb.StageRequest.FromString(row.staged)
-                self.staged[request.writer.producer.producer_id] = (
-                    request.writer.transactional_id,
-                    row,
-                )
-                row.size_bytes += _size_bytes(pb.Commit.FromString(request.commit))
-            self.memory.take(row.user, row.size_bytes)
-            self._rows.remind(row, self._rows.now_ms + UNCOLLECTED_MS)
-            return
         if isinstance(row, Receipt):
             row.session.receipts[row.packet_id] = row
             self.memory.take(row.session.user, ROW_BYTES)
@@ -105,93 +89,23 @@ class Forwards:
         receipt, checksum = session.receipts.get(told.packet_id), zlib.crc32(told.record)
         if receipt is None or (receipt.refused and not receipt.forwards):
             self._node.check_disk(self._rows.hub)
-            self._check_room(session.user, len(told.record))
+            self.check_room(session.user, len(told.record))
             only = receipt.refused if receipt and receipt.checksum == checksum else ()
             if receipt:
                 self.release(receipt)
-            self._add(receipt := Receipt(session, told.packet_id, checksum))
+            self.add(receipt := Receipt(session, told.packet_id, checksum))
             yield from self.publish(session, told.record, receipt, only)
         receipt.token = told.token
         self._answer_if_done(receipt)
 
-    def release(self, row: Receipt | Commit) -> None:
-        """Delete a receipt or a commit. Its messages still go to all their destinations."""
-        if isinstance(row, Receipt):
-            del row.session.receipts[row.packet_id]
-            self.memory.give(row.session.user, ROW_BYTES)
-        else:
-            self.memory.give(row.user, row.size_bytes)
+    def release(self, row: Receipt) -> None:
+        """Delete a receipt. Its message still goes to all its destinations."""
+        del row.session.receipts[row.packet_id]
+        self.memory.give(row.session.user, ROW_BYTES)
         self._rows.delete(row)
 
-    def commit(self, vhost: str, user: str, told: pb.Commit) -> Work[int]:
-        """Take all messages of a transaction, and return the number for `collect`. Raises HUB_FULL."""
-        yield from self._check_commit(vhost, user, told)
-        self._add(commit := Commit(user))
-        yield from self._send(commit, vhost, told)
-        return commit.number
-
-    def stage(self, request: pb.StageRequest, serial: int) -> Work[int | StreamlogError]:
-        """Keep messages until their transaction ends. Return the number for `collect`, or a refusal."""
-        producer_id = request.writer.producer.producer_id
-        if producer_id in self.staged and (known := self.staged[producer_id][1]).serial == serial:
-            return known.number
-        yield from self.end(producer_id, serial, commit=False)
-        try:
-            yield from self._check_commit(
-                request.vhost, request.user, pb.Commit.FromString(request.commit)
-            )
-        except StreamlogError as refusal:
-            return refusal
-        self._add(row := Commit(request.user, staged=request.SerializeToString(), serial=serial))
-        return row.number
-
-    def end(self, producer_id: int, serial: int, *, commit: bool) -> Work[None]:
-        """Apply a transaction's outcome. An earlier one has lost its marker, and is aborted."""
-        if producer_id not in self.staged or self.staged[producer_id][1].serial > serial:
-            return
-        _, row = self.staged.pop(producer_id)
-        if not (commit and row.serial == serial):
-            self.release(row)
-            return
-        request = pb.StageRequest.FromString(row.staged)
-        self.memory.give(row.user, row.size_bytes - ROW_BYTES)
-        row.staged, row.size_bytes = b"", ROW_BYTES
-        self._rows.save(row)
-        yield from self._send(row, request.vhost, pb.Commit.FromString(request.commit))
-
-    def _check_commit(self, vhost: str, user: str, told: pb.Commit) -> Work[None]:
-        self._node.check_disk(self._rows.hub)
-        self._check_room(user, _size_bytes(told))
-        places = [each.partition(":")[0] for each in told.destinations]
-        for each in told.messages if SUBSCRIBERS in places else ():
-            if places.index(SUBSCRIBERS) in each.destinations:
-                yield from self._subscriptions.check_room(vhost, user, each.record)
-
-    def _send(self, commit: Commit, vhost: str, told: pb.Commit) -> Work[None]:
-        user = commit.user
-        places = [Binding(vhost, "", *each.partition(":")[::2]) for each in told.destinations]
-        for each in told.messages:
-            message = Message(each.record)
-            for to in map(places.__getitem__, each.destinations):
-                if to.kind != SUBSCRIBERS:
-                    self._add(Forward(vhost, *to[2:4], user, message, commit.number))
-                else:  # Only a retained message could still be refused, and a commit has none.
-                    yield from self._subscriptions.publish(vhost, user, each.record, "keep")
-                yield
-
-    def collect(self, number: int) -> None:
-        """Forget a commit, and raise its refusal. A temporary error means that it is not finished."""
-        if not isinstance(commit := self._rows.all.get(number), Commit):
-            raise StreamlogError(
-                Reason.INVALID_REQUEST, "the outcome of the commit is no longer known"
-            )
-        if commit.forwards or commit.staged:
-            raise unavailable("the messages of the transaction are being stored")
-        self.release(commit)
-        if commit.refusal:
-            raise from_proto(Error.FromString(commit.refusal))
-
-    def _add(self, row: Receipt | Commit | Forward) -> None:
+    def add(self, row: Receipt | Forward) -> None:
+        """Save a new row, and make it take effect."""
         self._rows.save(row)
         self.index(row)
 
@@ -213,7 +127,7 @@ class Forwards:
                     self._node.check_sender(session, envelope.routing_key)
                 self._node.check_destination(to)
                 if to.kind not in HUB_KINDS or not (has_room or hub_of(to) == self._rows.hub):
-                    self._check_room(session.user, message.size_bytes)
+                    self.check_room(session.user, message.size_bytes)
                 yield from self._send_to(
                     to, session.user, message, receipt.number if receipt else 0
                 )
@@ -238,7 +152,7 @@ class Forwards:
     def _send_to(self, to: Binding, user: str, message: Message, receipt: int) -> Work[None]:
         """Forward a message, unless it is for this hub. Raises HUB_FULL."""
         if to.kind not in HUB_KINDS or hub_of(to) != self._rows.hub:
-            self._add(Forward(to.vhost, *to[2:4], user, message, receipt))
+            self.add(Forward(to.vhost, *to[2:4], user, message, receipt))
             return
         position = self._rows.position + 1 if to.kind == RETAINED else message.position
         yield from self._subscriptions.publish(
@@ -266,8 +180,7 @@ class Forwards:
         The other hub's answer says how many it has taken, so a repetition may be longer.
         """
         request = pb.TellRequest(member=self._rows.hub + 1, batch=self.waiting[to][0].number)
-        room = BATCH_BYTES
-        for each in self.waiting[to]:
+        for each in _first_batch(self.waiting[to]):
             request.operations.add(
                 vhost=each.vhost,
                 user=each.user,
@@ -276,24 +189,16 @@ class Forwards:
                 is_will=not each.receipt,
             )
             yield
-            if (room := room - len(each.message.record)) <= 0 or len(
-                request.operations
-            ) == BATCH_RECORDS:
-                break
         return request
 
     def next_batch(self, to: Binding, stamp: Stamp) -> Work[list[Forward]]:
         """Return the batch that a former hub has left, or else a new one with this stamp."""
         if (waiting := self.waiting[to])[0].stamp:
             return list(takewhile(lambda each: each.stamp, waiting))
-        batch, room = [], BATCH_BYTES
-        for each in waiting:
+        for each in (batch := _first_batch(waiting)):
             each.stamp = stamp
             self._rows.save(each)
-            batch.append(each)
             yield
-            if (room := room - len(each.message.record)) <= 0 or len(batch) == BATCH_RECORDS:
-                break
         return batch
 
     def finish_batch(
@@ -324,7 +229,8 @@ class Forwards:
             del self.waiting[to]
         return to in self.waiting
 
-    def _check_room(self, user: str, size_bytes: int) -> None:
+    def check_room(self, user: str, size_bytes: int) -> None:
+        """Raise HUB_FULL unless the user may have this much more."""
         if not self.memory.fits(user, size_bytes):
             why = f"unfinished QoS 2 messages and commits may have {self.memory.limit:,} bytes"
             raise StreamlogError(Reason.HUB_FULL, why + self.memory.explain(user))
@@ -351,11 +257,14 @@ class Forwards:
             )
 
 
+def _first_batch(waiting: deque[Forward]) -> list[Forward]:
+    batch, room = [], BATCH_BYTES
+    for each in islice(waiting, BATCH_RECORDS):
+        batch.append(each)
+        if (room := room - len(each.message.record)) <= 0:
+            break
+    return batch
+
+
 def _label(to: Binding) -> str:
     return f"{to.kind}:{to.destination}"
-
-
-def _size_bytes(commit: pb.Commit) -> int:
-    return sum(
-        [len(each.destinations) * (len(each.record) + ROW_BYTES) for each in commit.messages]
-    )

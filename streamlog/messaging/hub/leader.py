@@ -24,6 +24,7 @@ from streamlog.messaging.catalog.leader import CatalogReplica, log_failure
 from streamlog.messaging.catalog.mirror import Mirror
 from streamlog.messaging.catalog.router import DELAY
 from streamlog.messaging.destinations import Destinations
+from streamlog.messaging.hub import operations
 from streamlog.messaging.hub.audiences import HUB_MEMBERS
 from streamlog.messaging.hub.directory import CENTRAL, hub_of
 from streamlog.messaging.hub.rows import ResultT, Session, Work
@@ -109,7 +110,7 @@ class Hub:
         """Apply a batch of operations from a node or another hub."""
         self._check_member(request.member)
         await self.spill.keep_up()
-        return await self.do(self.state.tell(request, self._is_full))
+        return await self.do(operations.tell(self.state, request, self._is_full))
 
     async def listen(self, request: pb.ListenRequest) -> pb.ListenResponse:
         """Return a node's next notices, or none after POLL_S."""

@@ -26,19 +26,19 @@ class HubParticipant:
     async def _stage(self, at: Partition, request: pb.StageRequest) -> pb.Result:
         hub = self._seat.running(at)
         serial = await self._transactions.join(at, request.writer)
-        outcome = await hub.do(hub.state.forwards.stage(request, serial), confirms=True)
+        outcome = await hub.do(hub.state.commits.stage(request, serial), confirms=True)
         if isinstance(outcome, StreamlogError):
             raise outcome
         return pb.Result(number=outcome)
 
     async def end(self, at: Partition, marker: MarkerRequest) -> None:
         hub = self._seat.running(at)
-        work = hub.state.forwards.end(marker.producer_id, marker.serial, commit=marker.committed)
+        work = hub.state.commits.end(marker.producer_id, marker.serial, commit=marker.committed)
         await hub.do(work, confirms=True)
 
     def unfinished(self) -> Iterator[Unfinished]:
         for hub in self._seat.hubs.values():
             at = self._seat.directory.known_partition_of(hub.number)
             assert at is not None
-            for producer_id, (name, row) in hub.state.forwards.staged.items():
+            for producer_id, (name, row) in hub.state.commits.staged.items():
                 yield Unfinished(at, name, producer_id, row.serial)

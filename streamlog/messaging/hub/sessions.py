@@ -1,7 +1,6 @@
-"""Applies the operations of clients to their sessions, and ends connections, wills and sessions.
+"""Holds the sessions of a hub, and begins and ends their connections, wills and lives.
 
-Invariant: a session has at most one connection, and the operations of any other have no effect.
-Invariant: an operation that is refused has changed nothing.
+Invariant: a session has at most one connection.
 """
 
 from __future__ import annotations
@@ -13,6 +12,7 @@ from sortedcontainers import SortedDict
 
 from streamlog.messaging.hub.audiences import Audience, Audiences
 from streamlog.messaging.hub.chunks import Chunks
+from streamlog.messaging.hub.commits import Commits
 from streamlog.messaging.hub.directory import CENTRAL
 from streamlog.messaging.hub.forwards import Forwards
 from streamlog.messaging.hub.mailboxes import PACKET_IDS
@@ -36,7 +36,6 @@ from streamlog.messaging.hub.subscriptions import Subscriptions, Surroundings
 from streamlog.messaging.v1 import hub_pb2 as pb
 from streamlog.messaging.v1.rows_pb2 import SessionRow
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.model.messaging.envelope import opened
 from streamlog.model.shares import Shares
 from streamlog.partitions.leader_calls import unavailable
 from streamlog.serving.error_mapping import to_proto
@@ -57,10 +56,11 @@ class Sessions:
 
     def __init__(self, rows: Rows, node: Surroundings) -> None:
         self.rows, self.audiences, self.shares = rows, Audiences(), Shares(SESSIONS_MAX)
-        self.subscriptions, self._node = Subscriptions(rows, self.audiences, node), node
+        self.subscriptions, self.node = Subscriptions(rows, self.audiences, node), node
         self.mailboxes, self.retained = self.subscriptions.mailboxes, self.subscriptions.retained
         self.chunks = Chunks(rows, self.mailboxes)
         self.forwards = Forwards(rows, self.audiences, self.subscriptions, node)
+        self.commits = Commits(rows, self.forwards, self.subscriptions, node)
         self.by_vhost: dict[str, SortedDict[tuple[str, str], Session]] = {}
         """The sessions of each virtual host, by their user and client id."""
         self.guests: dict[Session, None] = {}
@@ -79,8 +79,10 @@ class Sessions:
                 self.subscriptions.index(row)
             case Retained():
                 self.retained.index(row)
-            case Receipt() | Commit() | Forward():
+            case Receipt() | Forward():
                 self.forwards.index(row)
+            case Commit():
+                self.commits.index(row)
             case Sender():
                 self.audiences[row.member].sender = row
             case Session():
@@ -105,133 +107,10 @@ class Sessions:
         found: Session | None = self.by_vhost.get(name.vhost, {}).get((name.user, name.client_id))
         return found
 
-    # The operations.
-
-    def tell(self, request: pb.TellRequest, is_full: Callable[[], bool]) -> Work[pb.TellResponse]:
-        """Apply a node's batch once, up to the operation after which the round is full."""
-        audience, response, edits = (
-            self.audiences[request.member],
-            pb.TellResponse(),
-            self.rows.edits,
-        )
-        if request.batch <= (sender := audience.sender).batch:
-            return pb.TellResponse.FromString(sender.response)
-        if audience.is_hub:  # It repeats a batch without knowing whether an attempt was made.
-            self.rows.save(sender)
-            edits, response.position = -1, self.rows.position + 1
-        for index, operation in enumerate(request.operations):
-            try:
-                result = yield from self._apply(audience, operation)
-            except StreamlogError as error:
-                response.results.add(index=index, error=to_proto(error))
-            else:
-                if result:
-                    response.results.add(index=index, **result)
-            response.taken += 1
-            yield
-            if is_full():
-                break
-        sender.batch, sender.response = (
-            request.batch,
-            response.SerializeToString(deterministic=True),
-        )
-        if self.rows.edits != edits:
-            self.rows.save(sender)
-        return response
-
-    def _apply(self, audience: Audience, told: pb.Operation) -> Work[dict[str, Any]]:
-        """Return the fields of the operation's Result."""
-        if (action := told.WhichOneof("action")) == "publish":
-            return (yield from self._publish(audience, told))
-        self.has_promised = True
-        if action == "commit":
-            return {"number": (yield from self.forwards.commit(told.vhost, told.user, told.commit))}
-        if action == "collect":
-            self.forwards.collect(told.collect)
-            return {}
-        if action == "connect":
-            return (yield from self._connect(audience, told.connection, told.connect))
-        if action == "trial":
-            yield from self.subscriptions.check_room(told.vhost, told.user, told.trial)
-            return {}
-        if action == "find":
-            found = self.named(told.find)
-            return {"existed": bool(found and found.guest_key == told.find.guest_key)}
-        if (session := audience.sessions.get(told.connection)) is not None:
-            return (yield from self._apply_to(session, action, told))
-        if action == "check":
-            lost = unavailable("the connection lost its session while this node was cut off")
-            audience.add(None, connection=told.connection, error=to_proto(lost))
-        return {"is_stale": True}
-
-    def _publish(self, audience: Audience, told: pb.Operation) -> Work[dict[str, Any]]:
-        if told.connection and told.connection not in audience.sessions and _lasts(told.publish):
-            # It could undo what the client, or its will, has published since.
-            return {"is_stale": True}
-        if told.is_retained and self.rows.is_spread:
-            raise unavailable("this node has yet to hear that the sessions are spread")
-        try:
-            self._node.check_disk(self.rows.hub)
-        except StreamlogError:
-            if _lasts(told.publish) and not told.is_will:
-                raise
-        if (
-            yield from self.subscriptions.publish(
-                told.vhost,
-                told.user,
-                told.publish,
-                "drop" if told.is_will else "refuse",
-                is_repeated=told.is_repeated,
-                position=told.position,
-            )
-        ):
-            self.has_promised = True
-        return {}
-
-    def _apply_to(
-        self, session: Session, action: str | None, told: pb.Operation
-    ) -> Work[dict[str, Any]]:
-        match action:
-            case "finish" if copy := session.by_packet_id.get(told.finish):
-                self.mailboxes.delete(copy)
-                yield from self.mailboxes.serve(session)
-            case "received" if copy := session.by_packet_id.get(told.received):
-                copy.is_released = True
-                self.rows.save(copy)
-                return {"existed": True}
-            case "accept":
-                yield from self.forwards.accept(session, told.accept)
-            case "release" if receipt := session.receipts.get(told.release):
-                self.forwards.release(receipt)
-                return {
-                    "existed": not receipt.refused
-                }  # Some clients release a refused message, too.
-            case "subscribe":
-                given = told.subscribe.subscription
-                options = given.qos, given.no_local, given.retain_as_published, given.identifier
-                new = Subscription(session, given.pattern, given.group, *options)
-                page = told.subscribe.retained if told.subscribe.HasField("retained") else None
-                adding = self.subscriptions.add(new, told.subscribe.retain_handling, page)
-                return {} if (yield from adding) else {"is_early": True}
-            case "invite":
-                session.guest_key = session.guest_key or self.rows.next_ticket()
-                self.rows.save(session)
-                return {"guest_key": session.guest_key}
-            case "unsubscribe" if known := session.subscriptions.get(
-                (told.unsubscribe.pattern, told.unsubscribe.group)
-            ):
-                yield from self.subscriptions.delete(known)
-                return {"existed": True}
-            case "leave":
-                self._set_will(session, session.will if told.leave.send_will else b"")
-                if told.leave.HasField("expiry_s"):
-                    session.expiry_s = told.leave.expiry_s
-                yield from self.disconnect(session, None)
-        return {}
-
-    def _connect(
+    def connect(
         self, audience: Audience, connection: int, told: pb.Connect
     ) -> Work[dict[str, Any]]:
+        """Give a connection its session, and return the fields of the Result. Raises StreamlogError."""
         terms, rows, session = told.session, self.rows, self.named(told.session)
         if told.is_spread:
             rows.spread()
@@ -278,13 +157,14 @@ class Sessions:
         session.connected_at_ms, session.roles = asked_ms, tuple(terms.roles)
         session.expiry_s, session.receive_max = terms.expiry_s, terms.receive_max
         session.will_delay_s, audience.sessions[connection] = terms.will_delay_s, session
-        self._set_will(session, terms.will)
+        self.set_will(session, terms.will)
         session.ticket = terms.ticket
         rows.remind(session, 0)
         yield from self.mailboxes.serve(session)
         return {"existed": is_resumed, "guest_key": session.guest_key, "number": rows.next_ticket()}
 
-    def _set_will(self, session: Session, will: bytes) -> None:
+    def set_will(self, session: Session, will: bytes) -> None:
+        """Replace a session's will, and save the session."""
         self.shares.take(session.user, len(will) // WILL_BYTES - len(session.will) // WILL_BYTES)
         session.will = will
         self.rows.save(session)
@@ -349,7 +229,7 @@ class Sessions:
 
     def _publish_will(self, session: Session) -> Work[None]:
         if will := session.will:
-            self._set_will(session, b"")
+            self.set_will(session, b"")
             yield from self.forwards.publish(session, will, None)
 
     def expire(self, row: Row) -> Work[None]:
@@ -367,8 +247,10 @@ class Sessions:
                 self.rows.delete(row)
             case Receipt() | Commit() if row.forwards or (isinstance(row, Commit) and row.staged):
                 self.rows.remind(row, self.rows.now_ms + 1_000)
-            case Receipt() | Commit():
+            case Receipt():
                 self.forwards.release(row)
+            case Commit():
+                self.commits.release(row)
         yield
 
     def remove_member(self, member: int, is_full: Callable[[], bool]) -> Work[None]:
@@ -387,7 +269,7 @@ class Sessions:
         why = StreamlogError(Reason.PERMISSION_DENIED, "the session's user has been deleted")
         for sessions in list(self.by_vhost.values()):
             for key in list(sessions.irange((user, ""), (f"{user}\0", ""), (True, False))):
-                self._set_will(sessions[key], b"")
+                self.set_will(sessions[key], b"")
                 yield from self.end(sessions[key], why)
 
     def remove_vhost(self, vhost: str) -> Work[None]:
@@ -395,17 +277,11 @@ class Sessions:
         deleted = StreamlogError(Reason.UNKNOWN_VIRTUAL_HOST, f"vhost {vhost!r} was deleted")
         self.subscriptions.routes.forget(vhost)
         for session in list(self.by_vhost.get(vhost, {}).values()):
-            self._set_will(session, b"")
+            self.set_will(session, b"")
             yield from self.end(session, deleted)
         for retained in list(filter(None, self.retained.matching(vhost, "#"))):
             self.retained.delete(retained)
             yield
-
-
-def _lasts(record: bytes) -> bool:
-    """Return whether a message is retained, or is one that its client repeats without an answer."""
-    properties = opened(record)[0].properties
-    return bool(properties.get("qos", 1) or properties.get("retain"))
 
 
 def _next_event_ms(session: Session) -> int:

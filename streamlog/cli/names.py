@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Final
 
+from streamlog.model.internal_topics import is_internal
 from streamlog.model.messaging.names import STORED_PREFIX
 from streamlog.model.text import nearest
 
@@ -47,6 +48,8 @@ def hint(kind: str, name: str, known: Sequence[str]) -> str:
         if name.startswith(STORED_PREFIX):
             return f"it may be created only with its queue's first message; otherwise, {guess}"
         return guess
+    if kind == "topic" and is_internal(name):
+        return "the cluster creates an internal topic when it first needs it"
     none = {"topic": NO_TOPICS, "group": NO_GROUPS, "queue": NO_QUEUES}
     if known or kind not in none:
         return f"'streamlog {kind} list' shows the existing ones"

@@ -102,6 +102,7 @@ def test_names_that_are_like_it() -> None:
     assert hint("topic", "order", known) == "did you mean 'orders' or 'Orders-2'?"
     assert "first message" in hint("topic", "mq.default.q39", ["mq.default.q9"])
     assert hint("topic", "xyz", known) == "'streamlog topic list' shows the existing ones"
+    assert "first needs it" in hint("topic", "__sessions", [])
     assert hint("group", "xyz", known) == "'streamlog group list' shows the existing ones"
     assert "streamlog topic create xyz" in hint("topic", "xyz", [])
 

@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1fstreamlog/v1/mqtt_service.proto\x12\x0cstreamlog.v1\"\xd3\x02\n\x12MqttSessionSummary\x12\r\n\x05vhost\x18\x01 \x01(\t\x12\x0c\n\x04user\x18\x02 \x01(\t\x12\x11\n\tclient_id\x18\x03 \x01(\t\x12\r\n\x05state\x18\x04 \x01(\t\x12<\n\rsubscriptions\x18\x05 \x03(\x0b\x32%.streamlog.v1.MqttSubscriptionSummary\x12\x0f\n\x07waiting\x18\x06 \x01(\x04\x12\x11\n\tin_flight\x18\x07 \x01(\x04\x12\x12\n\nsize_bytes\x18\x08 \x01(\x04\x12\x0f\n\x07\x64ropped\x18\t \x01(\x04\x12\x16\n\texpiry_ms\x18\n \x01(\x04H\x00\x88\x01\x01\x12\x1a\n\rexpires_at_ms\x18\x0b \x01(\x03H\x01\x88\x01\x01\x12\x12\n\nwill_topic\x18\x0c \x01(\t\x12\x0f\n\x07node_id\x18\r \x01(\rB\x0c\n\n_expiry_msB\x10\n\x0e_expires_at_ms\"<\n\x17MqttSubscriptionSummary\x12\x14\n\x0ctopic_filter\x18\x01 \x01(\t\x12\x0b\n\x03qos\x18\x02 \x01(\r\"\xa9\x01\n\x16RetainedMessageSummary\x12\r\n\x05vhost\x18\x01 \x01(\t\x12\r\n\x05topic\x18\x02 \x01(\t\x12\x0b\n\x03qos\x18\x03 \x01(\r\x12\x12\n\nsize_bytes\x18\x04 \x01(\x04\x12\x0f\n\x07payload\x18\x05 \x01(\x0c\x12\x11\n\tclient_id\x18\x06 \x01(\t\x12\x1a\n\rexpires_at_ms\x18\x07 \x01(\x03H\x00\x88\x01\x01\x42\x10\n\x0e_expires_at_ms\"\x15\n\x13\x44\x65scribeMqttRequest\"\xb9\x02\n\x14\x44\x65scribeMqttResponse\x12\x10\n\x08sessions\x18\x01 \x01(\x04\x12\x10\n\x08retained\x18\x02 \x01(\x04\x12:\n\x04used\x18\x03 \x03(\x0b\x32,.streamlog.v1.DescribeMqttResponse.UsedEntry\x12>\n\x06limits\x18\x04 \x03(\x0b\x32..streamlog.v1.DescribeMqttResponse.LimitsEntry\x12\x13\n\x0bunforwarded\x18\x05 \x01(\x04\x12\x10\n\x08problems\x18\x06 \x03(\t\x1a+\n\tUsedEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x04:\x02\x38\x01\x1a-\n\x0bLimitsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x04:\x02\x38\x01\"\x83\x01\n\x17ListMqttSessionsRequest\x12\x11\n\tpage_size\x18\x01 \x01(\r\x12\x12\n\npage_token\x18\x02 \x01(\t\x12\r\n\x05vhost\x18\x03 \x01(\t\x12\x0c\n\x04user\x18\x04 \x01(\t\x12\x11\n\tclient_id\x18\x05 \x01(\t\x12\x11\n\tonly_full\x18\x06 \x01(\x08\"g\n\x18ListMqttSessionsResponse\x12\x32\n\x08sessions\x18\x01 \x03(\x0b\x32 .streamlog.v1.MqttSessionSummary\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\t\"J\n\x18\x44\x65leteMqttSessionRequest\x12\r\n\x05vhost\x18\x01 \x01(\t\x12\x0c\n\x04user\x18\x02 \x01(\t\x12\x11\n\tclient_id\x18\x03 \x01(\t\",\n\x19\x44\x65leteMqttSessionResponse\x12\x0f\n\x07\x64\x65leted\x18\x01 \x01(\x08\"\x80\x01\n\x1bListRetainedMessagesRequest\x12\x11\n\tpage_size\x18\x01 \x01(\r\x12\x12\n\npage_token\x18\x02 \x01(\t\x12\r\n\x05vhost\x18\x03 \x01(\t\x12\x14\n\x0ctopic_filter\x18\x04 \x01(\t\x12\x15\n\rpayload_bytes\x18\x05 \x01(\r\"o\n\x1cListRetainedMessagesResponse\x12\x36\n\x08messages\x18\x01 \x03(\x0b\x32$.streamlog.v1.RetainedMessageSummary\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\t\"[\n\x1d\x44\x65leteRetainedMessagesRequest\x12\r\n\x05vhost\x18\x01 \x01(\t\x12\x14\n\x0ctopic_filter\x18\x02 \x01(\t\x12\x15\n\rvalidate_only\x18\x03 \x01(\x08\"2\n\x1e\x44\x65leteRetainedMessagesResponse\x12\x10\n\x08messages\x18\x01 \x01(\x04\x32\x91\x04\n\x0bMqttService\x12U\n\x0c\x44\x65scribeMqtt\x12!.streamlog.v1.DescribeMqttRequest\x1a\".streamlog.v1.DescribeMqttResponse\x12\x61\n\x10ListMqttSessions\x12%.streamlog.v1.ListMqttSessionsRequest\x1a&.streamlog.v1.ListMqttSessionsResponse\x12\x64\n\x11\x44\x65leteMqttSession\x12&.streamlog.v1.DeleteMqttSessionRequest\x1a\'.streamlog.v1.DeleteMqttSessionResponse\x12m\n\x14ListRetainedMessages\x12).streamlog.v1.ListRetainedMessagesRequest\x1a*.streamlog.v1.ListRetainedMessagesResponse\x12s\n\x16\x44\x65leteRetainedMessages\x12+.streamlog.v1.DeleteRetainedMessagesRequest\x1a,.streamlog.v1.DeleteRetainedMessagesResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1fstreamlog/v1/mqtt_service.proto\x12\x0cstreamlog.v1\"\xe6\x02\n\x12MqttSessionSummary\x12\r\n\x05vhost\x18\x01 \x01(\t\x12\x0c\n\x04user\x18\x02 \x01(\t\x12\x11\n\tclient_id\x18\x03 \x01(\t\x12\r\n\x05state\x18\x04 \x01(\t\x12<\n\rsubscriptions\x18\x05 \x03(\x0b\x32%.streamlog.v1.MqttSubscriptionSummary\x12\x0f\n\x07waiting\x18\x06 \x01(\x04\x12\x11\n\tin_flight\x18\x07 \x01(\x04\x12\x12\n\nsize_bytes\x18\x08 \x01(\x04\x12\x0f\n\x07\x64ropped\x18\t \x01(\x04\x12\x16\n\texpiry_ms\x18\n \x01(\x04H\x00\x88\x01\x01\x12\x1a\n\rexpires_at_ms\x18\x0b \x01(\x03H\x01\x88\x01\x01\x12\x12\n\nwill_topic\x18\x0c \x01(\t\x12\x0f\n\x07node_id\x18\r \x01(\r\x12\x11\n\tpartition\x18\x0e \x01(\tB\x0c\n\n_expiry_msB\x10\n\x0e_expires_at_ms\"<\n\x17MqttSubscriptionSummary\x12\x14\n\x0ctopic_filter\x18\x01 \x01(\t\x12\x0b\n\x03qos\x18\x02 \x01(\r\"\xa9\x01\n\x16RetainedMessageSummary\x12\r\n\x05vhost\x18\x01 \x01(\t\x12\r\n\x05topic\x18\x02 \x01(\t\x12\x0b\n\x03qos\x18\x03 \x01(\r\x12\x12\n\nsize_bytes\x18\x04 \x01(\x04\x12\x0f\n\x07payload\x18\x05 \x01(\x0c\x12\x11\n\tclient_id\x18\x06 \x01(\t\x12\x1a\n\rexpires_at_ms\x18\x07 \x01(\x03H\x00\x88\x01\x01\x42\x10\n\x0e_expires_at_ms\"\x15\n\x13\x44\x65scribeMqttRequest\"\xb9\x02\n\x14\x44\x65scribeMqttResponse\x12\x10\n\x08sessions\x18\x01 \x01(\x04\x12\x10\n\x08retained\x18\x02 \x01(\x04\x12:\n\x04used\x18\x03 \x03(\x0b\x32,.streamlog.v1.DescribeMqttResponse.UsedEntry\x12>\n\x06limits\x18\x04 \x03(\x0b\x32..streamlog.v1.DescribeMqttResponse.LimitsEntry\x12\x13\n\x0bunforwarded\x18\x05 \x01(\x04\x12\x10\n\x08problems\x18\x06 \x03(\t\x1a+\n\tUsedEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x04:\x02\x38\x01\x1a-\n\x0bLimitsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x04:\x02\x38\x01\"\x83\x01\n\x17ListMqttSessionsRequest\x12\x11\n\tpage_size\x18\x01 \x01(\r\x12\x12\n\npage_token\x18\x02 \x01(\t\x12\r\n\x05vhost\x18\x03 \x01(\t\x12\x0c\n\x04user\x18\x04 \x01(\t\x12\x11\n\tclient_id\x18\x05 \x01(\t\x12\x11\n\tonly_full\x18\x06 \x01(\x08\"g\n\x18ListMqttSessionsResponse\x12\x32\n\x08sessions\x18\x01 \x03(\x0b\x32 .streamlog.v1.MqttSessionSummary\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\t\"J\n\x18\x44\x65leteMqttSessionRequest\x12\r\n\x05vhost\x18\x01 \x01(\t\x12\x0c\n\x04user\x18\x02 \x01(\t\x12\x11\n\tclient_id\x18\x03 \x01(\t\",\n\x19\x44\x65leteMqttSessionResponse\x12\x0f\n\x07\x64\x65leted\x18\x01 \x01(\x08\"\x80\x01\n\x1bListRetainedMessagesRequest\x12\x11\n\tpage_size\x18\x01 \x01(\r\x12\x12\n\npage_token\x18\x02 \x01(\t\x12\r\n\x05vhost\x18\x03 \x01(\t\x12\x14\n\x0ctopic_filter\x18\x04 \x01(\t\x12\x15\n\rpayload_bytes\x18\x05 \x01(\r\"o\n\x1cListRetainedMessagesResponse\x12\x36\n\x08messages\x18\x01 \x03(\x0b\x32$.streamlog.v1.RetainedMessageSummary\x12\x17\n\x0fnext_page_token\x18\x02 \x01(\t\"[\n\x1d\x44\x65leteRetainedMessagesRequest\x12\r\n\x05vhost\x18\x01 \x01(\t\x12\x14\n\x0ctopic_filter\x18\x02 \x01(\t\x12\x15\n\rvalidate_only\x18\x03 \x01(\x08\"2\n\x1e\x44\x65leteRetainedMessagesResponse\x12\x10\n\x08messages\x18\x01 \x01(\x04\x32\x91\x04\n\x0bMqttService\x12U\n\x0c\x44\x65scribeMqtt\x12!.streamlog.v1.DescribeMqttRequest\x1a\".streamlog.v1.DescribeMqttResponse\x12\x61\n\x10ListMqttSessions\x12%.streamlog.v1.ListMqttSessionsRequest\x1a&.streamlog.v1.ListMqttSessionsResponse\x12\x64\n\x11\x44\x65leteMqttSession\x12&.streamlog.v1.DeleteMqttSessionRequest\x1a\'.streamlog.v1.DeleteMqttSessionResponse\x12m\n\x14ListRetainedMessages\x12).streamlog.v1.ListRetainedMessagesRequest\x1a*.streamlog.v1.ListRetainedMessagesResponse\x12s\n\x16\x44\x65leteRetainedMessages\x12+.streamlog.v1.DeleteRetainedMessagesRequest\x1a,.streamlog.v1.DeleteRetainedMessagesResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -36,35 +36,35 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_DESCRIBEMQTTRESPONSE_LIMITSENTRY']._loaded_options = None
   _globals['_DESCRIBEMQTTRESPONSE_LIMITSENTRY']._serialized_options = b'8\001'
   _globals['_MQTTSESSIONSUMMARY']._serialized_start=50
-  _globals['_MQTTSESSIONSUMMARY']._serialized_end=389
-  _globals['_MQTTSUBSCRIPTIONSUMMARY']._serialized_start=391
-  _globals['_MQTTSUBSCRIPTIONSUMMARY']._serialized_end=451
-  _globals['_RETAINEDMESSAGESUMMARY']._serialized_start=454
-  _globals['_RETAINEDMESSAGESUMMARY']._serialized_end=623
-  _globals['_DESCRIBEMQTTREQUEST']._serialized_start=625
-  _globals['_DESCRIBEMQTTREQUEST']._serialized_end=646
-  _globals['_DESCRIBEMQTTRESPONSE']._serialized_start=649
-  _globals['_DESCRIBEMQTTRESPONSE']._serialized_end=962
-  _globals['_DESCRIBEMQTTRESPONSE_USEDENTRY']._serialized_start=872
-  _globals['_DESCRIBEMQTTRESPONSE_USEDENTRY']._serialized_end=915
-  _globals['_DESCRIBEMQTTRESPONSE_LIMITSENTRY']._serialized_start=917
-  _globals['_DESCRIBEMQTTRESPONSE_LIMITSENTRY']._serialized_end=962
-  _globals['_LISTMQTTSESSIONSREQUEST']._serialized_start=965
-  _globals['_LISTMQTTSESSIONSREQUEST']._serialized_end=1096
-  _globals['_LISTMQTTSESSIONSRESPONSE']._serialized_start=1098
-  _globals['_LISTMQTTSESSIONSRESPONSE']._serialized_end=1201
-  _globals['_DELETEMQTTSESSIONREQUEST']._serialized_start=1203
-  _globals['_DELETEMQTTSESSIONREQUEST']._serialized_end=1277
-  _globals['_DELETEMQTTSESSIONRESPONSE']._serialized_start=1279
-  _globals['_DELETEMQTTSESSIONRESPONSE']._serialized_end=1323
-  _globals['_LISTRETAINEDMESSAGESREQUEST']._serialized_start=1326
-  _globals['_LISTRETAINEDMESSAGESREQUEST']._serialized_end=1454
-  _globals['_LISTRETAINEDMESSAGESRESPONSE']._serialized_start=1456
-  _globals['_LISTRETAINEDMESSAGESRESPONSE']._serialized_end=1567
-  _globals['_DELETERETAINEDMESSAGESREQUEST']._serialized_start=1569
-  _globals['_DELETERETAINEDMESSAGESREQUEST']._serialized_end=1660
-  _globals['_DELETERETAINEDMESSAGESRESPONSE']._serialized_start=1662
-  _globals['_DELETERETAINEDMESSAGESRESPONSE']._serialized_end=1712
-  _globals['_MQTTSERVICE']._serialized_start=1715
-  _globals['_MQTTSERVICE']._serialized_end=2244
+  _globals['_MQTTSESSIONSUMMARY']._serialized_end=408
+  _globals['_MQTTSUBSCRIPTIONSUMMARY']._serialized_start=410
+  _globals['_MQTTSUBSCRIPTIONSUMMARY']._serialized_end=470
+  _globals['_RETAINEDMESSAGESUMMARY']._serialized_start=473
+  _globals['_RETAINEDMESSAGESUMMARY']._serialized_end=642
+  _globals['_DESCRIBEMQTTREQUEST']._serialized_start=644
+  _globals['_DESCRIBEMQTTREQUEST']._serialized_end=665
+  _globals['_DESCRIBEMQTTRESPONSE']._serialized_start=668
+  _globals['_DESCRIBEMQTTRESPONSE']._serialized_end=981
+  _globals['_DESCRIBEMQTTRESPONSE_USEDENTRY']._serialized_start=891
+  _globals['_DESCRIBEMQTTRESPONSE_USEDENTRY']._serialized_end=934
+  _globals['_DESCRIBEMQTTRESPONSE_LIMITSENTRY']._serialized_start=936
+  _globals['_DESCRIBEMQTTRESPONSE_LIMITSENTRY']._serialized_end=981
+  _globals['_LISTMQTTSESSIONSREQUEST']._serialized_start=984
+  _globals['_LISTMQTTSESSIONSREQUEST']._serialized_end=1115
+  _globals['_LISTMQTTSESSIONSRESPONSE']._serialized_start=1117
+  _globals['_LISTMQTTSESSIONSRESPONSE']._serialized_end=1220
+  _globals['_DELETEMQTTSESSIONREQUEST']._serialized_start=1222
+  _globals['_DELETEMQTTSESSIONREQUEST']._serialized_end=1296
+  _globals['_DELETEMQTTSESSIONRESPONSE']._serialized_start=1298
+  _globals['_DELETEMQTTSESSIONRESPONSE']._serialized_end=1342
+  _globals['_LISTRETAINEDMESSAGESREQUEST']._serialized_start=1345
+  _globals['_LISTRETAINEDMESSAGESREQUEST']._serialized_end=1473
+  _globals['_LISTRETAINEDMESSAGESRESPONSE']._serialized_start=1475
+  _globals['_LISTRETAINEDMESSAGESRESPONSE']._serialized_end=1586
+  _globals['_DELETERETAINEDMESSAGESREQUEST']._serialized_start=1588
+  _globals['_DELETERETAINEDMESSAGESREQUEST']._serialized_end=1679
+  _globals['_DELETERETAINEDMESSAGESRESPONSE']._serialized_start=1681
+  _globals['_DELETERETAINEDMESSAGESRESPONSE']._serialized_end=1731
+  _globals['_MQTTSERVICE']._serialized_start=1734
+  _globals['_MQTTSERVICE']._serialized_end=2263
 # @@protoc_insertion_point(module_scope)

@@ -6,7 +6,7 @@ from typing import ClassVar as _ClassVar, Iterable as _Iterable, Mapping as _Map
 DESCRIPTOR: _descriptor.FileDescriptor
 
 class MqttSessionSummary(_message.Message):
-    __slots__ = ("vhost", "user", "client_id", "state", "subscriptions", "waiting", "in_flight", "size_bytes", "dropped", "expiry_ms", "expires_at_ms", "will_topic", "node_id")
+    __slots__ = ("vhost", "user", "client_id", "state", "subscriptions", "waiting", "in_flight", "size_bytes", "dropped", "expiry_ms", "expires_at_ms", "will_topic", "node_id", "partition")
     VHOST_FIELD_NUMBER: _ClassVar[int]
     USER_FIELD_NUMBER: _ClassVar[int]
     CLIENT_ID_FIELD_NUMBER: _ClassVar[int]
@@ -20,6 +20,7 @@ class MqttSessionSummary(_message.Message):
     EXPIRES_AT_MS_FIELD_NUMBER: _ClassVar[int]
     WILL_TOPIC_FIELD_NUMBER: _ClassVar[int]
     NODE_ID_FIELD_NUMBER: _ClassVar[int]
+    PARTITION_FIELD_NUMBER: _ClassVar[int]
     vhost: str
     user: str
     client_id: str
@@ -33,7 +34,8 @@ class MqttSessionSummary(_message.Message):
     expires_at_ms: int
     will_topic: str
     node_id: int
-    def __init__(self, vhost: _Optional[str] = ..., user: _Optional[str] = ..., client_id: _Optional[str] = ..., state: _Optional[str] = ..., subscriptions: _Optional[_Iterable[_Union[MqttSubscriptionSummary, _Mapping]]] = ..., waiting: _Optional[int] = ..., in_flight: _Optional[int] = ..., size_bytes: _Optional[int] = ..., dropped: _Optional[int] = ..., expiry_ms: _Optional[int] = ..., expires_at_ms: _Optional[int] = ..., will_topic: _Optional[str] = ..., node_id: _Optional[int] = ...) -> None: ...
+    partition: str
+    def __init__(self, vhost: _Optional[str] = ..., user: _Optional[str] = ..., client_id: _Optional[str] = ..., state: _Optional[str] = ..., subscriptions: _Optional[_Iterable[_Union[MqttSubscriptionSummary, _Mapping]]] = ..., waiting: _Optional[int] = ..., in_flight: _Optional[int] = ..., size_bytes: _Optional[int] = ..., dropped: _Optional[int] = ..., expiry_ms: _Optional[int] = ..., expires_at_ms: _Optional[int] = ..., will_topic: _Optional[str] = ..., node_id: _Optional[int] = ..., partition: _Optional[str] = ...) -> None: ...
 
 class MqttSubscriptionSummary(_message.Message):
     __slots__ = ("topic_filter", "qos")

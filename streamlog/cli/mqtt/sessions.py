@@ -62,7 +62,7 @@ async def describe(
     filters = [{"subscription": text, "qos": qos} for text, qos in session.subscriptions.items()]
     parts = (
         table([row], _COLUMNS),
-        table([row], ("node_id", "expiry_ms", "expires_at_ms", "will_topic")),
+        table([row], ("node_id", "partition", "expiry_ms", "expires_at_ms", "will_topic")),
         table(filters) if filters else "it has no subscriptions",
     )
     say(parts[0] if session.state == "shared" else "\n\n".join(parts), row, output)

@@ -69,6 +69,7 @@ class MqttSession:
         expiry_ms: How long it outlasts its connection, or None if that is forever.
         expires_at_ms: When it expires, or None if it is connected or never expires.
         will_topic: The topic of its will, or "" if it has none.
+        partition: The partition that keeps it, such as "__sessions/2".
     """
 
     vhost: str
@@ -84,6 +85,7 @@ class MqttSession:
     expiry_ms: int | None
     expires_at_ms: int | None
     will_topic: str
+    partition: str = ""
 
 
 @dataclass(frozen=True, slots=True)

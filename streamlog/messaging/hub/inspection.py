@@ -74,7 +74,11 @@ def totals(hub: Hub, now_ms: float) -> pb.DescribeMqttResponse:
 def _name_of(to: Binding) -> str:
     if to.kind != SUBSCRIBERS:
         return f"the {to.kind} {to.destination!r}"
-    return f"{SESSIONS}/{hub_of(to) - 1}" if hub_of(to) else f"{MESSAGING}/0"
+    return _partition_of(hub_of(to))
+
+
+def _partition_of(hub: int) -> str:
+    return f"{SESSIONS}/{hub - 1}" if hub else f"{MESSAGING}/0"
 
 
 def joined_totals(parts: Sequence[pb.DescribeMqttResponse]) -> pb.DescribeMqttResponse:
@@ -135,7 +139,9 @@ async def sessions(
             and wanted.vhost in ("", each.vhost)
             and (is_full or not wanted.only_full)
         ):
-            yield place, _summary(each, name, topology)
+            summary = _summary(each, name, topology)
+            summary.partition = _partition_of(state.rows.hub)
+            yield place, summary
 
 
 async def _mailboxes(state: Sessions, after: Place) -> AsyncIterator[tuple[Place, Session | Group]]:

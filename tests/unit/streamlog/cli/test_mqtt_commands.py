@@ -239,6 +239,10 @@ def test_the_sessions_of_all_hubs_are_listed_counted_and_deleted(monkeypatch):
         Device(world, "d01").subscribe("b")
         listed = world.json("mqtt session list")
         assert [each["client_id"] for each in listed] == [*names, "$share/g/a"]
+        assert [each["partition"] for each in listed[-2:]] == [
+            f"__sessions/{home_of(world, 'd14') - 1}",
+            "__messaging/0",
+        ]
         described = world.type("streamlog mqtt session describe d01")
         assert ("$share/g/a" in described, "connected" in described) == (True, True)
         assert sum(scrape(world, node)["mqtt_sessions"] for node in (1, 2, 3)) == 15

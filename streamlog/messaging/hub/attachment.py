@@ -106,11 +106,15 @@ class Attachment:
         """Return the way to the hub that has made a delivery."""
         return self.guest if self.guest and packet_id in GUEST_IDS else self.home
 
-    def detach(self, expiry_s: int | None) -> bool:
+    def detach(self, expiry_s: int | None, last_copy: int) -> bool:
         """Stop the notices and end the guest's connection. Return whether the home must be told."""
         self.is_present = False
         if self.guest and self.guest.clients.pop(self.number, None):
-            self.tell(self.guest, None, leave={"expiry_s": 0 if expiry_s == 0 else None})
+            self.tell(
+                self.guest,
+                None,
+                leave={"expiry_s": 0 if expiry_s == 0 else None, "last_copy": last_copy},
+            )
         return self.home.clients.pop(self.number, None) is not None
 
     def tell(self, to: Uplink, done: Done | None, **action: Any) -> None:

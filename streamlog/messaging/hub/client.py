@@ -123,12 +123,15 @@ class Client:
         """End the connection after all its earlier steps. Only the first call counts."""
         self._listener, self._on_end, self.publisher.confirm = None, _ignore, _ignore
         self.publisher.send_now()
-        if self._to.detach(expiry_s):
-            told = {"send_will": send_will, "expiry_s": expiry_s}
+        taken = self._inbox.clear()
+        if self._to.detach(expiry_s, taken[CENTRAL]):
+            told = {
+                "send_will": send_will,
+                "expiry_s": expiry_s,
+                "last_copy": taken[self._to.home.hub > 0],
+            }
             leave = partial(self._to.tell, self._to.home, None, leave=told)
             self._outbox.close(leave, has_will=send_will and self._has_will)
-        while self._inbox.deliveries:
-            self._inbox.take()
 
     async def until_left(self) -> None:
         """Wait for up to LEAVE_S until `leave` is committed."""
@@ -191,7 +194,7 @@ class Client:
         request = pb.ReadRetainedRequest(vhost=self._vhost, pattern=wish.pattern)
         result, position = await self._to.ask(to, subscribe=told), 0
         while result.is_early:
-            async with uplinks.fetches:
+            async with to.fetches:
                 page = await uplinks[CENTRAL].call("ReadRetained", request, pb.RetainedPage)
                 page.position = position = position or page.position
                 told.retained.CopyFrom(page)

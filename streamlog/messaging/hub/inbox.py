@@ -23,6 +23,8 @@ class Delivery(NamedTuple):
     retain: bool
     is_repeated: bool
     identifiers: tuple[int, ...]
+    copy: int
+    is_central: bool
 
 
 class Inbox:
@@ -47,7 +49,9 @@ class Inbox:
         ):
             return False
         flags = notice.retain, notice.is_repeated, tuple(notice.identifiers[:])
-        self.deliveries.append(Delivery(message, notice.qos, notice.packet_id, *flags))
+        self.deliveries.append(
+            Delivery(message, notice.qos, notice.packet_id, *flags, copy, not hub)
+        )
         self._count(message, 1)
         return True
 
@@ -56,6 +60,15 @@ class Inbox:
         delivery = self.deliveries.popleft()
         self._count(delivery.message, -1)
         return delivery
+
+    def clear(self) -> list[int]:
+        """Drop all deliveries, and return the last copies that were taken, as in `_last_copies`."""
+        taken = self._last_copies
+        while self.deliveries:
+            self._count((delivery := self.deliveries.pop()).message, -1)
+            if delivery.copy:
+                taken[not delivery.is_central] = delivery.copy - 1
+        return taken
 
     def _count(self, message: Message | None, sign: int) -> None:
         if message:

@@ -201,16 +201,24 @@ class Mailboxes:
     def empty(self, mailbox: Mailbox) -> Work[None]:
         """Delete the messages of a mailbox that ends. Those that it had from a group return there.
 
-        A QoS 2 message does not return, because the client may have got it.
+        A QoS 2 message that the client may have got does not return, and the group counts it.
         """
         for row in list(mailbox.waiting.values()):
             group = self._rows.all.get(row.origin) if isinstance(row, Copy) else None
-            if isinstance(row, Copy) and row.qos == 1 and isinstance(group, Group):
-                yield from self.keep(Copy(group, row.message, row.qos, row.retain))
+            if isinstance(row, Copy) and isinstance(group, Group):
+                if row.qos == 1 or row.is_unseen:
+                    yield from self.keep(Copy(group, row.message, row.qos, row.retain))
+                elif not row.is_released:
+                    self.note_dropped(group, 1)
                 self.delete(row)
             else:
                 self.expire(row)
             yield
+
+    def note_unseen(self, session: Session, last_copy: int) -> None:
+        """Take note that a connection's node has not passed on the copies after this one."""
+        for copy, is_repeated in session.sent.items():
+            copy.is_unseen = copy.number > last_copy and not is_repeated
 
     def take_back(self, session: Session) -> None:
         """Make the copies in flight the first ones to be sent again."""
@@ -272,7 +280,8 @@ class Mailboxes:
         self.delete(first)
 
     def _send(self, session: Session, copy: Copy) -> None:
-        if not (is_repeated := bool(copy.packet_id)):
+        is_repeated, copy.is_unseen = bool(copy.packet_id) and not copy.is_unseen, False
+        if not copy.packet_id:
             if 0 < copy.message.expires_at_ms < self._rows.now_ms:
                 self.expire(copy)
                 return
@@ -286,7 +295,7 @@ class Mailboxes:
             self._rows.remind(copy, 0)  # A delivery that has begun does not expire.
             self._rows.save(copy)
         del session.waiting[copy.number]
-        session.sent[copy] = None
+        session.sent[copy] = is_repeated
         session.sent_bytes += copy.message.size_bytes
         self._audiences[session.member].add(
             None if copy.is_released else copy.message,

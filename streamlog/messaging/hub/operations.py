@@ -143,6 +143,8 @@ def _apply_to(
             return {"existed": True}
         case "leave":
             state.set_will(session, session.will if told.leave.send_will else b"")
+            if told.leave.HasField("last_copy"):
+                state.mailboxes.note_unseen(session, told.leave.last_copy)
             if told.leave.HasField("expiry_s"):
                 session.expiry_s = told.leave.expiry_s
             yield from state.disconnect(session, None)

@@ -91,8 +91,8 @@ class Session(Mailbox):
     groups: dict[Group, Subscription] = field(default_factory=dict)
     receipts: dict[int, Receipt] = field(default_factory=dict)
     by_packet_id: dict[int, Copy] = field(default_factory=dict)
-    sent: dict[Copy, None] = field(default_factory=dict)
-    """The copies that are in flight on this connection. All others are in `waiting`."""
+    sent: dict[Copy, bool] = field(default_factory=dict)
+    """The copies in flight on this connection, and whether each is repeated. All others are waiting."""
     sent_bytes: int = 0
     last_packet_id: int | None = None
     """It is not stored, so it is None after a failover or a restore."""
@@ -141,6 +141,8 @@ class Copy(Row):
     origin: int = 0
     packet_id: int = 0
     is_released: bool = False
+    is_unseen: bool = False
+    """Whether this hub knows that the client was never sent it, although it has a packet id."""
 
     @property
     def size_bytes(self) -> int:

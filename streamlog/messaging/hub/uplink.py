@@ -34,8 +34,8 @@ RETRY_S: Final = 0.05
 DELIVERY_BYTES: Final = 150
 MESSAGE_BYTES: Final = 1_000
 """The memory that a delivery and a message count as, in addition to the message's record."""
-FETCHES_MAX: Final = 128
-"""How many pages of retained messages a node passes from the central hub to others at a time."""
+FETCHES_MAX: Final = 64
+"""How many pages of retained messages a node passes from the central hub to another at a time."""
 REVIEW_S: Final = 3 * LAPSED_S
 """How long a review waits for a hub. This is enough for a failover."""
 _EMPTY: Final = pb.Result()
@@ -95,7 +95,6 @@ class Uplinks(dict[int, "Uplink"]):
         """The memory of the deliveries that the adapters have yet to take."""
         self.has_central_sessions = True
         """Whether the central hub may still keep sessions from before they were spread."""
-        self.fetches = asyncio.Semaphore(FETCHES_MAX)
 
     def __missing__(self, hub: int) -> Uplink:
         return self.setdefault(hub, Uplink(hub, *self._parts))
@@ -131,6 +130,7 @@ class Uplink:
         self.clients: dict[int, Recipient] = {}
         self.operations: deque[tuple[pb.Operation, Done | None, float]] = deque()
         """The operations that are not answered, each with its callback and its time."""
+        self.fetches = asyncio.Semaphore(FETCHES_MAX)
         self._batch, self._is_sending, self._is_listening = 0, False, False
 
     def add(self, connection: int, client: Recipient) -> None:

@@ -109,12 +109,14 @@ class Connect(_message.Message):
     def __init__(self, session: _Optional[_Union[_rows_pb2.SessionRow, _Mapping]] = ..., clean_start: bool = ..., waited_ms: _Optional[int] = ..., may_wait: bool = ..., is_spread: bool = ...) -> None: ...
 
 class Leave(_message.Message):
-    __slots__ = ("send_will", "expiry_s")
+    __slots__ = ("send_will", "expiry_s", "last_copy")
     SEND_WILL_FIELD_NUMBER: _ClassVar[int]
     EXPIRY_S_FIELD_NUMBER: _ClassVar[int]
+    LAST_COPY_FIELD_NUMBER: _ClassVar[int]
     send_will: bool
     expiry_s: int
-    def __init__(self, send_will: bool = ..., expiry_s: _Optional[int] = ...) -> None: ...
+    last_copy: int
+    def __init__(self, send_will: bool = ..., expiry_s: _Optional[int] = ..., last_copy: _Optional[int] = ...) -> None: ...
 
 class Subscribe(_message.Message):
     __slots__ = ("subscription", "retain_handling", "retained")

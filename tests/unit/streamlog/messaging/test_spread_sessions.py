@@ -292,3 +292,26 @@ def test_a_new_user_or_virtual_host_inherits_no_session_at_any_hub(world):
     world.alter(User("u", ()))
     world.on(1, world.definitions("v").create_vhost)
     assert [hub_state(world, hub).count for hub in HUBS] == [0, 0, 0]
+
+
+def test_a_member_that_ends_returns_the_qos_2_messages_that_it_was_never_sent(world):
+    one, two = at(world, 1, expiry_s=0, receive_max=2), at(world, 2)
+    one.subscribe("own")
+    two.publish(b"own", key="own")
+    for each in (one, two):
+        each.subscribe(qos=2, group="g")
+    two.publish(*numbered(0, 4), qos=2)
+    assert [each.message.body for each in one.take()] == [b"own", b"0"]
+    one.drop()
+    assert two.drain() == [b"1", b"3", b"2"]
+    assert [each.dropped for each in hub_state(world).subscriptions.groups.values()] == [1]
+
+
+def test_only_a_delivery_that_was_sent_before_is_marked_as_repeated(world):
+    (device := at(world, 1)).subscribe()
+    device.publish(b"sent")
+    device.take()
+    device.publish(b"not sent")
+    device.drop()
+    at(world, 1).drop()
+    assert [each.is_repeated for each in at(world, 1).take()] == [True, False]

@@ -11,12 +11,13 @@ from streamlog.cli.backup.create import create
 from streamlog.cli.backup.restore import restore
 from streamlog.cli.backup.session import Location, Number, repository_at, shown
 from streamlog.cli.command import Command, Group
-from streamlog.cli.output import Output, OutputOption, counted, say, show, size_text
+from streamlog.cli.output import Output, OutputOption, counted, echo, say, show, size_text
 from streamlog.model.command_failure import CommandFailed
-from streamlog.model.internal_topics import is_internal
+from streamlog.model.internal_topics import MESSAGING, SESSIONS, is_internal
 from streamlog.tools.backup.tally import Tally
 
 if TYPE_CHECKING:
+    from streamlog.backup.v1.manifest_pb2 import Manifest
     from streamlog.tools.backup.repository import Repository
 
 _COLUMNS: Final = ("backup", "taken_at_ms", "kind", "topics", "records", "size_bytes")
@@ -38,9 +39,9 @@ def list_backups(location: Location, output: OutputOption = Output.TABLE) -> Non
 def describe(
     location: Location, number: Number = None, output: OutputOption = Output.TABLE
 ) -> None:
-    """Show the topics in a backup."""
+    """Show the topics in a backup, and count its MQTT sessions and retained messages."""
     with repository_at(location) as repository:
-        manifest = asyncio.run(repository.choose(number))
+        manifest, mqtt = asyncio.run(_described(repository, number))
     rows = []
     for saved in [each for each in manifest.topics if not is_internal(each.topic.name)]:
         chunks = [chunk for each in saved.partitions for chunk in each.chunks]
@@ -54,6 +55,20 @@ def describe(
             }
         )
     show(rows, output, none=f"backup {manifest.number} has no topics")
+    if mqtt:
+        echo(f"It also has {mqtt}.", err=True)
+
+
+async def _described(repository: Repository, number: int | None) -> tuple[Manifest, str]:
+    manifest, sessions, retained = await repository.choose(number), set[tuple[str, ...]](), 0
+    for source, saved in manifest.states.items():
+        if source.partition("/")[0] in (MESSAGING, SESSIONS):
+            pieces = (await repository.state(saved.pages, f"the state of {source}")).hub
+            found = [each.session for each in pieces if each.HasField("session")]
+            sessions |= {(each.vhost, each.user, each.client_id) for each in found}
+            retained += sum(each.HasField("retained") for each in pieces)
+    counts = {"MQTT session": len(sessions), "retained message": retained}
+    return manifest, " and ".join(counted(n, noun, grouped=True) for noun, n in counts.items() if n)
 
 
 def verify(location: Location, number: Number = None, output: OutputOption = Output.TABLE) -> None:

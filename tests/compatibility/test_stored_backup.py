@@ -21,9 +21,10 @@ from tests.support.processes.cli_shell import Shell
     params=[
         "version-13",
         pytest.param("version-14", marks=pytest.mark.exhaustive),
-        "version-15",
+        pytest.param("version-15", marks=pytest.mark.exhaustive),
         pytest.param("version-16", marks=pytest.mark.exhaustive),
         "release-f8101eb9",
+        "version-20",
     ]
 )
 def stored(request, tmp_path):
@@ -68,3 +69,10 @@ async def test_its_cluster_continues_it_and_still_knows_its_erasures(tmp_path):
             with repository_at(location) as repository:
                 saved = await repository.state((await repository.choose(None)).erasures, "erasures")
             assert [each.topic for each in saved.erasures] == [COMPACTED]
+
+
+@pytest.mark.parametrize("stored", ["release-f8101eb9", "version-20"], indirect=True)
+@pytest.mark.usefixtures("stored")
+def test_its_description_counts_what_mqtt_has_stored(tmp_path):
+    described = Shell("", tmp_path).run("backup", "describe", str(tmp_path / "backup"))
+    assert "It also has 4 MQTT sessions and 1 retained message." in described.stderr

@@ -34,7 +34,15 @@ from tests.support.processes.raw_client import RawNode
 from tests.support.tiers import tiered
 
 ARCHIVES = sorted((Path(__file__).parent / "stored").glob("*.tar.xz"))
-NOT_IN_CI = ("format-4.", "version-7.", "version-11.", "version-13.", "version-14.", "version-16.")
+NOT_IN_CI = (
+    "format-4.",
+    "version-7.",
+    "version-11.",
+    "version-13.",
+    "version-14.",
+    "version-15.",
+    "version-16.",
+)
 """CI opens another archive of the same data format instead of each of these."""
 HEALTHY = {"ok", "normal after a crash"}
 
@@ -121,7 +129,7 @@ def test_each_data_format_has_its_archive() -> None:
     with transactions and schemas, and that of version 13 is the first with a backup. That of version 14
     is the first with a messaging catalog, and that of version 15 is the first with MQTT sessions.
     That of version 16 is the first with the state of Redis and Service Bus, and that of f8101eb9 is the
-    first with the state of every protocol.
+    first with the state of every protocol. That of version 20 is the first whose MQTT sessions are spread.
     """
     told = {
         "format-1.tar.xz": "3487d84",
@@ -135,6 +143,7 @@ def test_each_data_format_has_its_archive() -> None:
         "version-14.tar.xz": "71b9d781",
         "version-15.tar.xz": "44f58fa0",
         "version-16.tar.xz": "bcc5c75f",
+        "version-20.tar.xz": "249b45e1",
         "version-7.tar.xz": "6ca5eca3",
     }
     page = (Path(__file__).parents[2] / "docs" / "operators" / "upgrade.md").read_text()

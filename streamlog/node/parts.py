@@ -28,6 +28,7 @@ from streamlog.cluster.view import ClusterView
 from streamlog.groups.groups import Groups
 from streamlog.messaging.core import Core
 from streamlog.messaging.messaging import Messaging
+from streamlog.model.internal_topics import is_internal
 from streamlog.model.object_store import ObjectStore
 from streamlog.model.settings.live import LiveSettings
 from streamlog.model.settings.node import NodeConfig
@@ -47,6 +48,8 @@ from streamlog.storage.tier.cache import RemoteCache
 from streamlog.storage.tier.folder import TierStore
 from streamlog.transactions.transactions import Transactions
 
+INTERNAL_TAIL_BYTES: Final = 4 << 20
+"""Nobody follows an internal log from far behind, so it leaves the memory for tails to other logs."""
 DISTINCT_SETTINGS_MAX: Final = 1_000
 """The size of the cache of segment settings, which spares each append from building them."""
 
@@ -126,8 +129,10 @@ class NodeParts:
         unknown_topic = TopicConfig()
 
         @lru_cache(maxsize=DISTINCT_SETTINGS_MAX)
-        def segment_settings(segment_bytes: int, segment_ms: int) -> SegmentSettings:
-            return SegmentSettings(segment_bytes=segment_bytes, segment_age_ms=segment_ms)
+        def segment_settings(
+            segment_bytes: int, segment_ms: int, tail_bytes: int | None
+        ) -> SegmentSettings:
+            return SegmentSettings(segment_bytes, segment_ms, tail_bytes=tail_bytes)
 
         def segment_settings_of(creation: GroupCreation) -> SegmentSettings:
             if creation.kind == METADATA_KIND:
@@ -138,7 +143,8 @@ class NodeParts:
             # Only a closed segment starts a compaction.
             if settings.max_compaction_lag_ms != UNLIMITED and settings.compacts:
                 age_ms = min(age_ms, max(settings.max_compaction_lag_ms, SECOND_MS))
-            return segment_settings(settings.segment_bytes, age_ms)
+            tail_bytes = INTERNAL_TAIL_BYTES if topic and is_internal(topic.name) else None
+            return segment_settings(settings.segment_bytes, age_ms, tail_bytes)
 
         tier_store = TierStore(object_store, identity.cluster_id, clock, ports.worker)
         remote = RemoteCache(tier_store, config.remote_cache_bytes)

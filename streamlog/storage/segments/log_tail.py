@@ -81,7 +81,7 @@ class LogTail:
         self._head = 0
         self._written = 0
         """Frames below this index are written. Invariant: _head <= _written <= len(_frames)."""
-        self.pending_bytes = 0
+        self.pending_bytes = self._written_bytes = 0
 
     @property
     def first(self) -> TailFrame | None:
@@ -115,15 +115,20 @@ class LogTail:
             size += len(frame.frame)
         return run
 
-    def mark_written(self, run: Sequence[TailFrame]) -> None:
-        """Note that a run returned by `next_run` has been written to its file."""
+    def mark_written(self, run: Sequence[TailFrame], kept_bytes: int | None = None) -> None:
+        """Note that a run from `next_run` is in its file, and keep at most this much of such frames."""
         invariant(
             self._frames[self._written : self._written + len(run)] == list(run),
             "runs are written in order",
         )
         self._written += len(run)
-        self.pending_bytes -= sum([len(frame.frame) for frame in run])
+        size_bytes = sum([len(frame.frame) for frame in run])
+        self.pending_bytes -= size_bytes
+        self._written_bytes += size_bytes
         self._memory.add(self, run)
+        while kept_bytes is not None and self._written_bytes > kept_bytes:
+            self.drop_oldest(oldest := self._frames[self._head])
+            self._memory.forget(oldest)
 
     def pop_from(self, end: int) -> list[TailFrame]:
         """Remove the frames whose base is at or above `end`, and return them newest first."""
@@ -131,6 +136,7 @@ class LogTail:
         removed = self._frames[keep:]
         for index, frame in enumerate(removed, keep):
             if index < self._written:
+                self._written_bytes -= len(frame.frame)
                 self._memory.forget(frame)
             else:
                 self.pending_bytes -= len(frame.frame)
@@ -177,12 +183,13 @@ class LogTail:
         return [f.frame for f in self._frames[bisect_left(self._bases, offset, self._head) :]]
 
     def drop_oldest(self, frame: TailFrame) -> None:
-        """Drop the oldest frame. TailMemory calls this when the budget is exceeded."""
+        """Drop the oldest frame, because a budget is exceeded. TailMemory must then forget it."""
         invariant(
             self._head < self._written and self._frames[self._head] is frame,
             "frames leave a tail oldest first",
         )
         self._head += 1
+        self._written_bytes -= len(frame.frame)
         if self._head * 2 >= len(self._frames):
             del self._frames[: self._head], self._bases[: self._head]
             self._written -= self._head

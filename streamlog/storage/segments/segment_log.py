@@ -384,7 +384,9 @@ class SegmentLog:
             segment = self.segment_of(run[0].base)
             invariant(segment.base == run[0].segment_base, "a frame's segment is the one it names")
             await segment.write(run[0].position, [frame.frame for frame in run])
-            tail.mark_written([frame for frame in run if frame.alive])
+            tail.mark_written(
+                [frame for frame in run if frame.alive], self.directory.settings().tail_bytes
+            )
 
     async def write_through(self) -> None:
         """Write the pending frames and fsync them, including new directory entries."""

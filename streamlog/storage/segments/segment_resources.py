@@ -34,6 +34,8 @@ class SegmentSettings:
     """Roll when the segment was created this long ago, by the wall clock."""
     index_interval_bytes: int = INDEX_INTERVAL_BYTES_DEFAULT
     """Longest range of an index that holds more than one frame."""
+    tail_bytes: int | None = None
+    """The most that stays in memory after it is written. With None, only the node's budget applies."""
 
 
 SettingsSource = Callable[[], SegmentSettings]

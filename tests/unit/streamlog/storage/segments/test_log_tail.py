@@ -50,3 +50,16 @@ def test_the_frames_of_deleted_logs_do_not_pile_up() -> None:
         tail.clear()
         assert not made.frame
     assert len(memory._written) == TAIL_FRAMES_MAX
+
+
+def test_a_tail_with_a_limit_of_its_own_does_not_displace_the_others() -> None:
+    memory, undo = TailMemory(LIMIT_BYTES), StateUndo(data_end=0, producer=None)
+    other, limited = LogTail(memory), LogTail(memory)
+    other.push(frame(0, undo))
+    other.mark_written(other.next_run(1 << 40, 1 << 20, 16))
+    for number in range(100):
+        limited.pop_from(number)
+        for each in (number, number + 1):
+            limited.push(frame(each, undo))
+        limited.mark_written(limited.next_run(1 << 40, 1 << 20, 16), 3 * FRAME_BYTES)
+    assert [len(each.frames_from(0)) for each in (other, limited)] == [1, 3]

@@ -12,6 +12,7 @@ from typing import Final
 from replication.ports import Clock
 from streamlog.cluster.view import ClusterView
 from streamlog.coordinators.internal_topic import InternalTopic, partition_of
+from streamlog.messaging.waiting import retrying
 from streamlog.model.cluster_version import SPREAD_SESSIONS
 from streamlog.model.errors import StreamlogError
 from streamlog.model.messaging.entries import SUBSCRIBERS, Binding
@@ -23,8 +24,9 @@ from streamlog.partitions.partition import Partition
 CENTRAL: Final = 0
 HOSTS_MIN: Final = 3
 """A smaller cluster gains nothing from several hubs, and would give their logs too few replicas."""
+CREATION_S: Final = 2.0
 PAUSE_MS: Final = 10_000
-"""After a failure to create `__sessions`, new sessions go to the central hub for this long."""
+"""Clients wait CREATION_S for `__sessions`. After a failure, they use the central hub for PAUSE_MS."""
 
 
 def hub_of(to: Binding) -> int:
@@ -87,7 +89,7 @@ class Directory:
         async with self._spreading:
             try:
                 if self._is_due():
-                    await self._spread.ensured()
+                    await retrying(self._spread.ensured, CREATION_S)
             except StreamlogError:
                 self._resume_at_ms = self._clock.monotonic_ms() + PAUSE_MS
 

@@ -1,5 +1,6 @@
 """MQTT's sessions are spread over several hubs, and clients notice nothing of that."""
 
+import asyncio
 from functools import partial
 from itertools import count
 
@@ -274,6 +275,15 @@ def test_clients_connect_although_the_sessions_cannot_be_spread_yet(world):
     world.run(15)
     assert home_of(world)
     assert Device(world).client.is_resumed
+
+
+def test_a_client_does_not_wait_long_for_controllers_that_do_not_answer(world, monkeypatch):
+    world.connect()
+    monkeypatch.setattr(world.parts(1).cluster, "create_topic", lambda *_, **__: asyncio.sleep(100))
+    began_s = world.scheduler.now
+    for name in "ab":
+        Device(world, name)
+    assert (world.scheduler.now - began_s < 3, hub_state(world).count) == (True, 2)
 
 
 def test_a_new_user_or_virtual_host_inherits_no_session_at_any_hub(world):

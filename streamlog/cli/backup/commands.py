@@ -39,7 +39,7 @@ def list_backups(location: Location, output: OutputOption = Output.TABLE) -> Non
 def describe(
     location: Location, number: Number = None, output: OutputOption = Output.TABLE
 ) -> None:
-    """Show the topics in a backup, and count its MQTT sessions and retained messages."""
+    """Show the topics in a backup."""
     with repository_at(location) as repository:
         manifest, mqtt = asyncio.run(_described(repository, number))
     rows = []

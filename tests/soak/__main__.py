@@ -100,7 +100,9 @@ async def soak(directory, seconds, seed):
         for each in workloads:
             each.stops_sending.set()
         await asyncio.sleep(5)
-        await holds(lambda: not any(each.missing() for each in workloads))
+        before = None  # A worker that has fallen behind gets more time while it advances.
+        while before != (before := [len(each.missing()) for each in workloads]):
+            await holds(lambda: not any(each.missing() for each in workloads))
         for each in workloads:
             found = list(each.problems())
             print(

@@ -1,8 +1,8 @@
 """Creates an internal topic, whose partitions are the logs of coordinators.
 
 The first node that needs the topic creates it. If several try at once, one succeeds and the others
-use its result. The number of partitions never changes, because that would separate keys from their
-state. Only snapshots delete segments, so the segment size follows the snapshot interval, and
+use its result. A topic with keys never gets more partitions, because that would separate them from
+their state. Only snapshots delete segments, so the segment size follows the snapshot interval, and
 retention by age or size is off.
 """
 

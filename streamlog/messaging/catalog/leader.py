@@ -315,9 +315,7 @@ class CatalogReplicas(Coordinators[CatalogReplica]):
         self._start_once_topic_exists()
 
     def make(self, group: ReplicatedGroup) -> CatalogReplica:
-        assert self.topic.known is not None
-        groups = [each.group_id for each in self.topic.known.partitions]
-        hub = groups.index(group.creation.group_id) + (self.topic.name != MESSAGING)
+        hub = 0 if self.topic.name == MESSAGING else group.creation.partition + 1
         return CatalogReplica(group, hub, *self._parts)
 
     def failed(self, error: BaseException) -> None:

@@ -53,10 +53,9 @@ class DeletedUsers:
         if directory.central.known is None or not self._view.has_version(USER_REVIEWS):
             return
         await self._cluster.operations.current_metadata()
-        if not all(
-            each in self._view.policy.users for each in users
-        ):  # A new password needs no hub.
-            await self._uplinks.review(directory.hubs, "a user")
+        if all(each in self._view.policy.users for each in users):
+            return  # Changing a password must not depend on a hub.
+        await self._uplinks.review(directory.hubs, "a user")
 
     async def _serve_review(self, at: Partition) -> pb.Result:
         hub = self._seat.running(at)

@@ -37,7 +37,7 @@ class Outbox:
     def __init__(self, core: Core, attachment: Attachment) -> None:
         self._destinations, self._uplinks, self._to = core.destinations, core.uplinks, attachment
         self._waiting: deque[tuple[Callable[[], None], bool]] = deque()
-        """What sends each waiting item, and whether it must go through the home."""
+        """Each entry has the function that sends some messages, and whether they need the home."""
         self._for_home = self._unfinished = self._own_id = 0
         self._is_through_home = self._has_will = False
         self._leave: Callable[[], None] | None = None

@@ -11,7 +11,8 @@ from tests.support.patience import PATIENT
 from tests.support.processes import pubsub_gateway, sqs_gateway
 from tests.support.processes.pubsub_calls import answer, channel_to
 
-BOUNDED = {"retention.bytes": "1MiB", "segment.bytes": "256KiB"}
+BOUNDED = {"retention.bytes": "256KiB", "segment.bytes": "64KiB"}
+"""Topics with these settings reach their final number of files during the warm-up."""
 
 
 class Native(Workload):

@@ -27,7 +27,7 @@ _SERVES_CONNECTIONS: Final = re.compile(
 
 
 class BackgroundDefect(Exception):
-    """Background work raised an unexpected exception, which is the cause of this one."""
+    """An unexpected exception in a background task, callback or thread. `__cause__` holds it."""
 
     def __init__(self, work: str, error: BaseException) -> None:
         super().__init__(f"a defect in {work}: {error!r}")
@@ -36,7 +36,7 @@ class BackgroundDefect(Exception):
 
 @contextmanager
 def defects_reported_to(on_defect: Callable[[BackgroundDefect], None]) -> Iterator[None]:
-    """Call the function on the running loop for each defect that occurs within the block."""
+    """Call `on_defect` on the running loop for each unexpected background exception in the block."""
     loop = asyncio.get_running_loop()
     handler_before, hook_before = loop.get_exception_handler(), threading.excepthook
 
@@ -61,13 +61,13 @@ def defects_reported_to(on_defect: Callable[[BackgroundDefect], None]) -> Iterat
 
 
 def _is_abandoned_handshake(context: dict[str, Any]) -> bool:
-    """Return whether uvloop reports its own future, after a TLS handshake was cancelled early."""
+    """Return whether the error is uvloop's harmless report of a TLS handshake that was cancelled."""
     error = context.get("exception")
     return "future" in context and isinstance(error, ConnectionError) and not error.__traceback__
 
 
 def _failed_work(context: dict[str, Any]) -> str:
-    """Name the background work that the loop reports about, or return "" if it is something else."""
+    """Name the task or callback that an event loop error is about, or return "" for other errors."""
     if DEFECT_IN in context:
         return f"the task {context[DEFECT_IN]!r}"
     # The other reports are about connections, and about results that nobody waited for any more.

@@ -26,12 +26,15 @@ UNFROZEN_OBJECTS_MAX: Final = 50_000
 """The number of old objects above which they are frozen. Visiting this many takes about 30 ms."""
 GROWTH_MAX: Final = 2
 REPLICA_BLOCKS: Final = 500
-"""The allocations that a new replica explains. With a queue and a consumer it needs about 400."""
+"""The memory blocks that are allowed for each new replica before they count as heap growth.
+
+A replica with a queue and a consumer needs about 400.
+"""
 _OLDEST: Final = 2
 
 
 class _Policy:
-    """The collector calls this before and after each collection."""
+    """A `gc.callbacks` hook that freezes old objects, and unfreezes them once the heap has doubled."""
 
     def __init__(self) -> None:
         self.count_replicas: Callable[[], int] = lambda: 0

@@ -46,7 +46,9 @@ from streamlog.model.settings.node import NodeConfig
 
 PORT_SETTING: Final = "peer.port"
 MISSED_MS: Final = 30_000
-"""How long a report of an unreachable peer port counts. A node repeats such a report much sooner.
+"""How long another node's report that the peer port is unreachable stays valid.
+
+A node that still cannot connect repeats its report much sooner.
 """
 
 
@@ -84,9 +86,7 @@ class NodeNetwork:
 
     @property
     def unreachable_port(self) -> int | None:
-        """The peer port if another node has recently reported that it cannot reach it, or else
-        None.
-        """
+        """The peer port if another node has recently reported it as unreachable, or else None."""
         if self._missed is None:
             return None
         port, reported_s = self._missed
@@ -130,6 +130,7 @@ class NodeNetwork:
     async def _listen_to_all(
         self, address: str, services: Sequence[Service]
     ) -> NodeAndClientListener:
+        """Start the main gRPC listener at `address`, and the listener for other nodes at `peer.port`."""
         bound: asyncio.Future[pb.PeerEndpointResponse]
         bound = asyncio.get_running_loop().create_future()
         # Bind the client port first, so that the system cannot choose it as the peer port.

@@ -32,8 +32,10 @@ CONNECTIONS_MIN = 128
 """The fewest connections that a node must have descriptors for."""
 OTHER_DESCRIPTORS_MIN = 128
 OTHER_DESCRIPTORS_SHARE = 16
-"""One in this many of the descriptors that segment files leave, and at least OTHER_DESCRIPTORS_MIN,
-is reserved for the journal, streams between nodes and other uses.
+"""The divisor that gives the descriptors reserved for the journal, peer streams and other uses.
+
+The reserve is the descriptors not needed for segment files divided by this number, but at least
+OTHER_DESCRIPTORS_MIN.
 """
 OUT_OF_DESCRIPTORS = frozenset({errno.EMFILE, errno.ENFILE})
 """The errors that mean that the process or the machine is temporarily out of descriptors."""
@@ -135,9 +137,7 @@ def on_reload_signal(callback: Callable[[], None]) -> None:
 
 
 def _on_signal(number: signal.Signals, callback: Callable[[], None]) -> None:
-    """Handle a signal, including one that is already pending because `streamlog.cli.entry` blocked
-    it.
-    """
+    """Install a signal handler, and unblock the signal in case `streamlog.cli.entry` has blocked it."""
     asyncio.get_running_loop().add_signal_handler(number, callback)
     signal.pthread_sigmask(signal.SIG_UNBLOCK, {number})
 

@@ -23,7 +23,7 @@ ContentT = TypeVar("ContentT")
 
 
 def unusable(key: str, path: str, why: str) -> StreamlogError:
-    """Return the error for the file of a setting."""
+    """Return the INVALID_CONFIG error for an unusable file that the setting `key` names."""
     return StreamlogError(
         Reason.INVALID_CONFIG, f"{key}: {path} {why}", {"key": key, "value": path}
     )

@@ -190,7 +190,10 @@ def _read(file: str, source: str) -> Layout:
 
 
 def _write(path: Path, content: bytes, *, overwrite: bool) -> None:
-    """Write the file completely or not at all, because --prune would delete what is cut off."""
+    """Write the file completely or not at all.
+
+    If the file were truncated, `apply --prune` would delete the entries that are missing from it.
+    """
     if path.exists() and not (overwrite and path.is_file()):
         why = "add --overwrite to replace it" if path.is_file() else "it is not a regular file"
         raise CommandFailed(f"{path} exists; {why}", EXIT_USAGE)
@@ -233,7 +236,10 @@ def _place(source: str, change: Change) -> str:
 
 
 def _refuse_losses(plan: Plan, source: str, *, dry_run: bool) -> None:
-    """Stop at a change that loses data. A deletion passes, because --prune has asked for it."""
+    """Raise CommandFailed if a change loses data. In a dry run, only print a note.
+
+    Deletions are allowed, because the user has asked for them with `--prune`.
+    """
     for change in plan.changes:
         if change.losses and change.action != "delete":
             why = f"{_place(source, change)}altering {change.kind} {change.name} needs"

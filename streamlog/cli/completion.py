@@ -44,6 +44,7 @@ def complete_queues(context: typer.Context, incomplete: str) -> list[str]:
 
 
 def _fetch_names(context: typer.Context, names: Names) -> list[str]:
+    """Fetch names from the cluster that the typed options select. Return an empty list on any error."""
     given = dict(context.params)
     given["user"] = given.get("login", given.get("user"))
     try:

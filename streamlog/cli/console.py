@@ -29,6 +29,7 @@ if TYPE_CHECKING:
     from streamlog.client import Security
 
 EXTRA: Final = "console", "jinja2"
+"""The name of the console's optional extra, and a module that the extra installs."""
 CONNECTIONS_MAX: Final = 500
 
 

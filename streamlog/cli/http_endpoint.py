@@ -101,7 +101,10 @@ class Endpoint(NamedTuple):
 def cluster_without_login(
     bootstrap: str | None, profile: str | None, ca_file: str | None, tls: bool | None
 ) -> tuple[str, Security]:
-    """Return the cluster's addresses and TLS settings, for a server whose callers bring logins."""
+    """Return the cluster's addresses and TLS settings, without the login of the profile.
+
+    This is for a server whose own clients each log in to the cluster.
+    """
     target = resolve_target(bootstrap, profile, os.environ)
     if target.note:
         typer.echo(f"note: {target.note}", err=True)

@@ -163,6 +163,7 @@ _HEADINGS: Final = {"let_go": "deleted", "positions": "offsets"}
 
 
 def _form_of(name: str) -> tuple[str, Callable[[Any], str]]:
+    """Return a column's table heading and the formatter for its values, chosen by its name's unit."""
     for unit, (instead, form) in _UNITS.items():
         if name.endswith(unit):
             return name.removesuffix(unit) + instead, form

@@ -84,16 +84,18 @@ class Progress:
         self.records = 0
         self.size_bytes = 0
         self.share: float | None = None
-        """The part of the work that is done, if the number of records does not show it."""
+        """The completed fraction of the work, from 0 to 1. It is shown if the total is not known."""
         self.trouble: Callable[[], object] = lambda: None
-        """Returns why the work is stalled, or None. It is called once per second, and its result is
-        reported even without a terminal.
+        """A callback that returns why the work is stalled, or None.
+
+        It is called once per second, and its result is reported even without a terminal.
         """
         self._total = total
         self._shown = sys.stderr.isatty() if shown is None else shown
         self._status = StatusLine(shown=self._shown)
         self._began_s = time.monotonic()
         self._last = (self._began_s, 0, 0)
+        """The time, record count and byte count of the previous progress line, for computing rates."""
         self._ticking: asyncio.Task[None] | None = None
 
     @property
@@ -120,6 +122,7 @@ class Progress:
         self._status.__exit__(kind, error, traceback)
 
     async def _tick(self) -> None:
+        """Redraw the progress line every second, and report a stall that lasts."""
         since_s: float | None = None
         reported_s = -math.inf
         while True:

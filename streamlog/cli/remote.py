@@ -77,10 +77,11 @@ _LOGIN: Final = Annotated[str | None, security.option("user", "--login", hidden=
 
 
 def on_cluster(handler: Callable[..., Any]) -> Callable[..., None]:
-    """Wrap a command so that typer sees the connection options in place of two parameters.
+    """Wrap a command so that it gets the connection options, such as `--bootstrap` and `--profile`.
 
-    The parameter `target` receives the cluster. The parameter `admin` receives an `Admin` for it,
-    and a command that takes `admin` must be a coroutine function.
+    Typer sees these options in place of the command's `target` and `admin` parameters. `target`
+    receives the selected cluster, and `admin` receives an `Admin` for it. A command that takes `admin`
+    must be a coroutine function.
     """
     parameters = inspect.signature(handler, eval_str=True, locals={"Admin": None}).parameters
     options: dict[str, Any] = dict(CONNECTION_OPTIONS)
@@ -182,7 +183,10 @@ def run(
 
 
 _CLIENT_EVENTS: Final = EventNotes(note, "reading_awaits_transaction", "fetch_keeps_failing")
-"""Explains a reading that waits. Commands print their own messages about the other events."""
+"""The log handler that prints a note when reading waits for a transaction or fetches keep failing.
+
+Commands print their own messages about the client's other log events.
+"""
 
 
 def _run(

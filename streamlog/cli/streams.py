@@ -1,4 +1,4 @@
-"""Copes with standard streams that are closed before or while a command runs."""
+"""Handles standard input, output and error streams that are closed before or while a command runs."""
 
 from __future__ import annotations
 

@@ -39,7 +39,7 @@ class Target:
     source: str
     """The origin of the addresses, for messages, such as "--bootstrap" or "the profile 'prod'"."""
     note: str = ""
-    """Why the user may expect another cluster; empty if there is no such reason."""
+    """A warning for a user who probably meant another cluster, or "" if there is none."""
     of_profile: Mapping[str, str] = field(default_factory=dict)
     """The profile's TLS and login settings."""
     security: Security | None = None
@@ -176,10 +176,10 @@ def _resolve(bootstrap: str | None, profile: str | None, environment: Mapping[st
 def _security_at(
     addresses: tuple[str, ...], chosen: str | None, known: profiles.Profiles
 ) -> Mapping[str, str]:
-    """Return the security settings of the profile that applies to these addresses.
+    """Return the TLS and login settings of the profile that applies to these addresses.
 
-    That is the chosen profile if there is one. Otherwise it is the current profile if it has these
-    addresses, or the only profile that has them.
+    An explicitly chosen profile always applies. Otherwise the current profile applies if it has these
+    addresses, or else the only profile that has them.
     """
     fitting = [
         name

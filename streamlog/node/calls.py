@@ -31,14 +31,14 @@ from streamlog.node.request_fields import UNCOUNTED_BYTES_MAX, check_fields
 from streamlog.serving.call_counters import CountedCall, MethodCounters
 
 MESSAGE_SLACK_BYTES: Final = 64 << 10
-"""An allowance above the limit, so that a sender need not count the headers of a batch."""
+"""How far a message may exceed `message.bytes`, so that a sender need not count batch headers."""
 
 
 class CallCounters:
     """The counters of a node's methods, keyed by names such as "LogService/Produce"."""
 
     def __init__(self, refused: Callable[[str, str], None]) -> None:
-        """`refused` is called with the method and the error reason of every failed call."""
+        """Create empty counters. `refused` gets the method and the error reason of every failed call."""
         self.unary: dict[str, MethodCounters] = {}
         self.streams: dict[str, MethodCounters] = {}
         self.refused = refused
@@ -70,7 +70,7 @@ class CallGate:
         )
 
     def counting(self, name: str, *, stream: bool = False) -> CountedCall:
-        """Count a call of Kafka's protocol. Its connection applies the limits and dispatches it."""
+        """Start counting a Kafka request. Its connection applies the limits and dispatches it."""
         methods = self._counters.streams if stream else self._counters.unary
         counters = methods.get(name) or methods.setdefault(name, MethodCounters())
         return CountedCall(name, counters, self._clock, self._counters.refused)

@@ -20,8 +20,11 @@ from streamlog.cluster.problems import NodeProblems, Problem
 from streamlog.node.metrics.counters import NodeCounters
 
 CALM: Final = 0.7
+"""The share of the connection limit below which `connections_high` may be logged again."""
 HIGH: Final = 0.8
+"""The share of the connection limit at which `connections_high` is logged."""
 ROOM: Final = 0.95
+"""The share of the connection limit below which the problem `connections_full` ends."""
 
 _LOG = logging.getLogger(__name__)
 

@@ -39,7 +39,7 @@ class IdentityKeeper:
         """Read the file once, and rewrite it if necessary."""
         try:
             damage = await identity_damage(self._disk, self._identity)
-        except OSError as error:  # This is no damage, but an error such as too many open files.
+        except OSError as error:  # An error such as too many open files is not damage.
             _LOG.info("identity_check_postponed", extra={"reason": str(error)})
             return
         except IdentityRefused as refusal:

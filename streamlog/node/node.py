@@ -95,7 +95,7 @@ PUBLIC_SERVICES: Final = (
 BLANK: Final = 0
 """The cluster id of a data directory that belongs to no cluster yet."""
 JOURNAL_FILES_MIN: Final = 3
-"""The journal needs its current file, the next one, and one that awaits a checkpoint."""
+"""The fewest files that the journal needs: the current, the next, and one awaiting a checkpoint."""
 LISTENER_GRACE_MS: Final = 500.0
 """How long running calls may take to finish when the node stops."""
 
@@ -149,7 +149,7 @@ class Node:
         self._listeners: dict[str, Listener] = {}
         """The listeners by name. The first is the one for the setting `bind`."""
         self._undo = AsyncExitStack()
-        """Stops the started parts in reverse order."""
+        """The callbacks that stop the started parts, in reverse order."""
         self._failure: Exception | None = None
         self._failure_known = asyncio.Event()
         self._phase = Phase.STARTING
@@ -434,7 +434,7 @@ class Node:
         If too few nodes answer or agree, log a warning after a timeout and continue.
         """
         clock = parts.clock
-        clock.compare(parts.cluster.view.other_nodes())  # as they are known now
+        clock.compare(parts.cluster.view.other_nodes())  # Use the nodes that are known by now.
         try:
             async with asyncio.timeout(
                 CLOCK_TIMEOUTS * self.settings.now.election_timeout_ms / 1_000
@@ -489,7 +489,7 @@ async def _metadata_known(parts: NodeParts) -> None:
     """
     view, log = parts.cluster.view, parts.raft.groups[METADATA_GROUP].log
     known_before = log.end.end
-    # A later leader may cut the end of the log off; then what is left of it counts.
+    # A later leader may truncate the log. Then only the remaining part must be applied.
     while view.metadata_offset < max(1, min(known_before, log.end.end)):
         await view.changed()
 

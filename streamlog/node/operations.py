@@ -50,11 +50,11 @@ class Answer:
     """The HTTP status code."""
     content_type: str
     body: Callable[[], bytes]
-    """Returns the body. It may be called once, on any thread."""
+    """A function that returns the body. It may be called once, on any thread."""
 
 
 class Operations:
-    """Answers the HTTP paths of one node. Its methods must be called on the node's event loop."""
+    """Handles /metrics, /healthz and /readyz for one node. Call it only on the node's event loop."""
 
     def __init__(
         self, node: Node, clock: Clock, collectors: Callable[[], Sequence[Collector]] = tuple

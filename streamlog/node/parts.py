@@ -49,9 +49,12 @@ from streamlog.storage.tier.folder import TierStore
 from streamlog.transactions.transactions import Transactions
 
 INTERNAL_TAIL_BYTES: Final = 4 << 20
-"""Nobody follows an internal log from far behind, so it leaves the memory for tails to other logs."""
+"""How much of the end of an internal topic's log is cached in memory.
+
+It is small, because nobody reads such a log from far behind. That leaves the memory to other logs.
+"""
 DISTINCT_SETTINGS_MAX: Final = 1_000
-"""The size of the cache of segment settings, which spares each append from building them."""
+"""How many distinct `SegmentSettings` are cached, so that an append need not build them."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,7 +77,7 @@ class NodeParts:
     native: NativeApi
 
     def services(self) -> Sequence[Service]:
-        """Return what other nodes and clients call, besides the services of Raft itself."""
+        """Return the gRPC services for other nodes and clients, except for Raft's own services."""
         return [*self.cluster.services(), *self.native.services, self.messaging.core.service()]
 
     @classmethod

@@ -22,6 +22,7 @@ from streamlog.model.record_set import MalformedPayload, read_field
 
 FIELDS_MAX: Final = 1 << 20
 UNCOUNTED_BYTES_MAX: Final = 2 * FIELDS_MAX
+"""The largest request whose fields need not be counted, because each field takes at least two bytes."""
 FIELDS_PER_TURN: Final = 2_000
 
 

@@ -42,7 +42,7 @@ def store_settings(config: NodeConfig) -> StoreSettings:
     usual = StoreSettings()
     return StoreSettings(
         journal=journal,
-        # A producer closes a batch before it reaches its size, which by default is this one.
+        # A producer closes a batch just below its batch size, which by default equals this setting.
         direct_bytes=config.journal_direct_bytes * 15 // 16,
         checkpoint_interval_ms=config.checkpoint_interval_ms,
         checkpoint_bytes=min(usual.checkpoint_bytes, journal_bytes // 4),

@@ -21,7 +21,7 @@ UNBOUNDED: Final = 1 << 63
 
 
 class _Operation:
-    """An unfinished operation on a range of the file, with the later operations that wait for it."""
+    """An unfinished operation on a byte range of the file, and the later ones that wait for it."""
 
     __slots__ = ("end", "followers", "job", "mutates", "start", "threads", "waiting_for")
 

@@ -28,13 +28,14 @@ PAUSE_SECONDS: Final = 0.005
 WAITING_FILES_MAX: Final = 16
 WAITING_BYTES_MAX: Final = 2 << 30
 FREE_SPACE_FACTOR: Final = 10
-"""Files wait only while the disk's free space is this many times their size."""
+"""Deleted files are freed gradually only while the free space is this many times their size."""
 
 
 class Reclaimer:
-    """Deletes files. A file that would exceed one of the limits above is freed at once.
+    """Deletes files, and frees the space of large ones gradually on a background thread.
 
-    Any thread may call the methods. They block, so the event loop must not.
+    A file that would exceed one of this module's limits is freed at once. Any thread may call the
+    methods, except for the event loop's, because they block.
     """
 
     def __init__(self) -> None:
@@ -72,7 +73,7 @@ class Reclaimer:
             thread.join(timeout_seconds)
 
     def _keep(self, descriptor: int) -> bool:
-        """Put the deleted file in line if that is allowed, and return whether it was."""
+        """Queue a deleted file for gradual freeing if the limits allow, and return whether it was."""
         try:
             status, disk = os.fstat(descriptor), os.fstatvfs(descriptor)
         except OSError:
@@ -118,7 +119,7 @@ def _open_if_large(path: Path) -> int | None:
 
 
 def _is_only_descriptor(descriptor: int) -> bool:
-    """Return whether it is certain that no process, such as a backup, has the file open otherwise.
+    """Return whether this is certainly the file's only open descriptor in any process.
 
     Linux grants a write lease only then. Other systems and some file systems have no leases.
     """

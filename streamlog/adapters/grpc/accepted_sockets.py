@@ -87,7 +87,10 @@ class AcceptedSocket:
 
     @contextmanager
     def duplicate(self) -> Iterator[socket.socket]:
-        """Lend a descriptor that is certain to be this connection. Raises OSError if it is closed."""
+        """Yield a duplicate socket that is verified to be this connection.
+
+        Raises OSError if the connection is closed.
+        """
         duplicate = os.dup(self.descriptor)
         try:
             if _identity(duplicate) != self.identity:
@@ -108,8 +111,9 @@ class AcceptedSockets:
         self._seen: dict[str, AcceptedSocket | None] = {}
 
     async def find(self) -> list[AcceptedSocket]:
-        """Return the connections, oldest first. Each is the same object on every call. Raises
-        OSError.
+        """Return the listener's open connections, oldest first. Raises OSError.
+
+        A connection is represented by the same object in every call.
         """
         seen: dict[str, AcceptedSocket | None] = {}
         with os.scandir(DESCRIPTORS) as entries:
@@ -126,7 +130,7 @@ class AcceptedSockets:
         return sorted(filter(None, seen.values()), key=lambda each: each.found_s)
 
     def listening(self) -> Iterator[socket.socket]:
-        """Lend each of the listener's own sockets. gRPC must not close them meanwhile."""
+        """Yield the listening sockets, which gRPC owns and must not close during the iteration."""
         with os.scandir(DESCRIPTORS) as entries:
             descriptors = [int(entry.name) for entry in entries]
         for descriptor in descriptors:
@@ -152,6 +156,7 @@ def _identity(descriptor: int) -> str:
 
 @contextmanager
 def _borrowed(descriptor: int) -> Iterator[socket.socket]:
+    """Wrap a descriptor in a socket object for the block, without taking ownership of it."""
     # With AF_INET6, Python's address buffer is large enough for both families.
     seen = socket.socket(socket.AF_INET6, socket.SOCK_STREAM, 0, fileno=descriptor)
     try:

@@ -55,10 +55,12 @@ from streamlog.model.shares import Shares, ceiling, limit_within
 
 ANONYMOUS_BYTES_MAX: Final = 16 << 20
 CALL_BYTES: Final = 16 << 10
-"""The memory that an open call is charged. It limits anonymous calls to about a tenth of CALLS_MAX.
+"""The memory that each open anonymous call is assumed to use.
+
+This limits anonymous calls to about a tenth of CALLS_MAX.
 """
 CALLS_WITH_LOGINS_MAX: Final = ceiling(CALLS_MAX) + ANONYMOUS_BYTES_MAX // CALL_BYTES
-"""The calls that a listener must have room for: those of users, and those of anonymous callers."""
+"""The most concurrent calls at a listener with logins, for users and anonymous callers together."""
 ANONYMOUS_IDLE_S: Final = 60.0
 SWEEP_S: Final = (1.0, 10.0)
 """The shortest and longest pause between sweeps. Within that range, sweeps take 1% of the time."""
@@ -72,7 +74,7 @@ _LOG = logging.getLogger(__name__)
 
 @dataclass(slots=True)
 class Caller:
-    """A caller is the client of one connection, as far as its calls have identified it."""
+    """What is known about the client of one connection: its login and its recent calls."""
 
     authenticated: bool = False
     anonymous_calls: int = 0
@@ -95,8 +97,10 @@ class ConnectionLimits:
         per_address: int,
         spared_ms: float,
     ) -> None:
-        """Set the limits. `logins` says whether callers must log in. A `per_address` of 0 is no
-        limit.
+        """Set the limits. `logins` says whether callers must log in.
+
+        A `per_address` of 0 means no limit. For `spared_ms`, a new connection is exempt from the limits
+        on the number of connections.
         """
         self._listener, self._logins = listener, logins
         self._anonymous_max, self._per_address = connections_max // 2, per_address
@@ -109,8 +113,9 @@ class ConnectionLimits:
         self._log_limit = LogLimit(time.monotonic)
 
     def caller(self, peer: str) -> Caller:
-        """Record that a call begins, and return its connection's state. `peer` is gRPC's name for
-        it.
+        """Record that a call begins, and return the state of its connection.
+
+        `peer` is gRPC's name for the client's address.
         """
         if (caller := self._callers.get(key := peer_of(peer))) is None:
             caller = self._callers[key] = Caller()
@@ -155,8 +160,9 @@ class ConnectionLimits:
                 await asyncio.sleep(least_s)
 
     async def _urgent(self, affordable_s: float) -> None:
-        """Wait until anonymous callers are active and either `affordable_s` has come or memory
-        grows.
+        """Wait until an early sweep is needed because anonymous callers are active.
+
+        The wait ends once the monotonic time `affordable_s` has come, or sooner if memory grows.
         """
         allowed_bytes = self._memory_bytes() + GROWTH_BYTES
         while True:
@@ -205,7 +211,10 @@ class ConnectionLimits:
 
 
 async def _held_bytes(callers: Mapping[AcceptedSocket, Caller]) -> dict[AcceptedSocket, int]:
-    """Estimate each anonymous connection's memory, from its input since it last had no open call."""
+    """Estimate the memory that each anonymous connection uses.
+
+    The estimate is the input since the connection last had no open call, plus a charge for each call.
+    """
     held: dict[AcceptedSocket, int] = {}
     async for each, caller in in_slices(callers.items()):
         if not caller.authenticated and (received := each.received_bytes()):
@@ -224,6 +233,7 @@ def _idle(callers: Mapping[AcceptedSocket, Caller], since_s: float) -> Iterator[
 def _surplus(
     callers: Mapping[AcceptedSocket, Caller], per_address: int
 ) -> Iterator[AcceptedSocket]:
+    """Yield the connections beyond their address's limit. Authenticated ones are kept first."""
     counts: Counter[str] = Counter()
     for each in sorted(callers, key=lambda each: not callers[each].authenticated):
         counts[each.peer[0]] += 1

@@ -28,14 +28,17 @@ from streamlog.adapters.http.certificate import HttpsCertificate
 
 CONNECTIONS_MAX: Final = 5_000
 REQUEST_BYTES_MAX: Final = 16 << 20
-"""This exceeds what handlers allow, so that most oversized requests get their clearer error."""
+"""gRPC's limit on the size of a request.
+
+It is above the handlers' own limits, so that most oversized requests get a handler's clearer error.
+"""
 HANDSHAKE_TIMEOUT_MS: Final = 10_000
 STOP_S: Final = 2.0
 """How long open calls may continue after a stop. It is short because streams never end."""
 
 _Context = grpc.aio.ServicerContext[Any, Any]
 Admit = Callable[[_Context], Awaitable[str]]
-"""It returns the caller's principal, or aborts the call."""
+"""A function that authenticates a call. It returns the caller's principal, or aborts the call."""
 
 
 @asynccontextmanager
@@ -90,7 +93,7 @@ async def serving(
 
 
 class _Admitting(grpc.GenericRpcHandler):
-    """Runs the methods of another handler after a login, and within the user's share of calls."""
+    """Wraps a gRPC handler so that each call is authenticated and counted against its user's share."""
 
     def __init__(
         self, inner: grpc.GenericRpcHandler, admit: Admit, limits: ConnectionLimits

@@ -40,7 +40,9 @@ _TRACE: Final = "=== Source Location Trace: ==="
 _SOURCE_LOCATION = re.compile(r"\S+:\d+$")
 _HANDSHAKE = re.compile(r"\] Handshake failed with .*OPENSSL_internal:(\w+)(?:: (.{1,100}))?")
 _ABANDONED = re.compile(r"Handshake read failed.*endpoint_peer_address=ipv[46]:([^,} ]+):\d+")
-"""Matches the only sign of a gRPC client that distrusts the CA, which disconnects without an alert.
+"""Matches the log line for a client that disconnects during the handshake without an alert.
+
+That is the only sign of a gRPC client that does not trust the CA.
 """
 _ACCEPTED = re.compile(
     r"error=OK .*auth_context=.*local_address=[^,]+:(\d+), .*peer_address=([^,]+), .*server_credentials="
@@ -56,7 +58,10 @@ _LOG = logging.getLogger(__name__)
 
 
 class FirstCalls:
-    """Finds connections on which no call arrives. Three threads use it. Peers have gRPC's names."""
+    """Finds connections that finish their handshake but make no call.
+
+    Three threads use it. A peer is identified by gRPC's name for its address.
+    """
 
     def __init__(self) -> None:
         self._accepted: deque[dict[str, int]] = deque([{}, {}], maxlen=2)
@@ -73,8 +78,7 @@ class FirstCalls:
             self._called[-1].add(peer)
 
     def next_period(self) -> list[tuple[str, int]]:
-        """Start a new period, and return the host and port of connections that made no call in a
-        full one.
+        """Start a new period, and return the host and port of each connection that was silent for one.
 
         Commands probe a port before they connect. A silent connection is therefore ignored if the
         next connection from the same host makes a call.
@@ -92,7 +96,7 @@ class FirstCalls:
 
 
 FIRST_CALLS: Final = FirstCalls()
-"""The single instance, which is global because standard error is."""
+"""The process's only detector of silent connections. It is global because standard error is global."""
 
 
 class Connections:
@@ -100,7 +104,7 @@ class Connections:
 
     def __init__(self) -> None:
         self.are_reported = False
-        """This is true while gRPC's log is read."""
+        """Whether new connections are being reported, which is the case while gRPC's log is read."""
         self._wakers: list[Callable[[], object]] = []
 
     @contextmanager
@@ -115,7 +119,7 @@ class Connections:
             self._wakers.remove(wake)
 
     def report(self) -> None:
-        """Set the events. The thread that reads the log calls this."""
+        """Set the event of every subscriber. The thread that reads gRPC's log calls this."""
         for wake in self._wakers.copy():
             with suppress(RuntimeError):  # The loop was closed a moment ago.
                 wake()

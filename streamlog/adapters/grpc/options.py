@@ -41,9 +41,7 @@ def server_options(
     connections_max: int = CONNECTIONS_MAX,
     handshake_timeout_ms: int = HANDSHAKE_TIMEOUT_MS,
 ) -> Options:
-    """Return the options for a server that receives and sends messages of up to
-    `message_bytes_max`.
-    """
+    """Return the gRPC options for a server whose messages have at most `message_bytes_max` bytes."""
     return (
         ("grpc.max_receive_message_length", message_bytes_max + MESSAGE_SLACK_BYTES),
         ("grpc.max_send_message_length", message_bytes_max + MESSAGE_SLACK_BYTES),

@@ -188,8 +188,9 @@ async def listen(
 def server_credentials(
     tls: Callable[[], KeyPair] | None, *, mutual: bool = False
 ) -> grpc.ServerCredentials:
-    """Return credentials that give new connections the current certificates. Open ones are
-    unaffected.
+    """Return TLS credentials that give each new connection the current certificates.
+
+    Open connections are not affected by a renewal.
     """
     if tls is None:
         raise ValueError("a listener with TLS needs certificates")
@@ -216,9 +217,9 @@ def split_address(address: str) -> tuple[str, int]:
 
 
 async def probe(address: str, host: str, port: int) -> list[str]:
-    """Try to bind the address, and return its IP addresses.
+    """Test that the address can be bound, and return its IP addresses.
 
-    This yields the cause of a failure, which gRPC itself does not report.
+    On failure this raises an OSError with the cause, which gRPC itself would not report.
     """
     try:
         found = await asyncio.get_running_loop().getaddrinfo(
@@ -262,8 +263,9 @@ def _handlers(
 async def _admitted(
     service: Service, limits: ConnectionLimits, handler: _Handler, stream: ServerStream
 ) -> bytes | None:
-    """Authenticate the call, and run its handler within the limits. Without `admit`, anybody may
-    call.
+    """Authenticate the call, and run its handler within the connection limits.
+
+    If the service has no `admit`, anybody may call it.
     """
     caller = limits.caller(stream.call.peer)
     if not caller.authenticated:

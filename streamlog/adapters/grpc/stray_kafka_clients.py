@@ -26,11 +26,11 @@ from streamlog.adapters.grpc.handshake_log import CONNECTIONS
 from streamlog.model.log_limit import LogLimit
 
 LOOK_AFTER_S: Final = (0.01, 0.1, 0.4, 1.5)
-"""The pauses between the looks at the sockets that follow a new connection."""
+"""The pauses before each scan of the sockets after a new connection has arrived."""
 LOOK_SHARE: Final = 0.01
-"""The largest part of the event loop's time that the looks may take."""
+"""The largest fraction of the event loop's time that scanning the sockets may take."""
 SILENT_S_MAX: Final = 1.5
-"""A connection that has sent nothing for this long is not watched any more."""
+"""How long a connection that has sent nothing is watched before its packet filter is removed."""
 API_VERSIONS, METADATA, SASL_HANDSHAKE = 18, 3, 17
 _SO_ATTACH_FILTER, _SO_DETACH_FILTER, _SO_MEMINFO = 26, 27, 55
 _DROPS: Final = struct.Struct("32xI")
@@ -65,7 +65,7 @@ _LOG = logging.getLogger(__name__)
 
 
 class StrayKafkaClients:
-    """Watches the connections of one gRPC listener."""
+    """Detects, logs and disconnects Kafka clients that connect to one gRPC listener."""
 
     def __init__(
         self, listener: str, sockets: AcceptedSockets, kafka_addresses: Callable[[], Iterable[str]]
@@ -75,7 +75,10 @@ class StrayKafkaClients:
         self._log_limit = LogLimit(time.monotonic)
 
     async def watch(self) -> None:
-        """Run until cancelled. Return at once if gRPC's log is not read, or no filter is allowed."""
+        """Scan new connections for Kafka clients until cancelled.
+
+        Return at once if gRPC's log is not being read, or if the packet filter cannot be attached.
+        """
         if not CONNECTIONS.are_reported:
             return
         with CONNECTIONS.watched() as connected:
@@ -105,6 +108,7 @@ class StrayKafkaClients:
                     self._decide(each, same)
 
     def _decide(self, accepted: AcceptedSocket, same: socket.socket) -> None:
+        """Close the connection if it is a Kafka client, or remove its filter if it clearly is not."""
         (drops,) = _DROPS.unpack(same.getsockopt(socket.SOL_SOCKET, _SO_MEMINFO, _DROPS.size))
         has_received = accepted.received_bytes() > 0
         if drops and not has_received:

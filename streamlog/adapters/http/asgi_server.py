@@ -28,7 +28,7 @@ STOP_S: Final = 10
 
 
 class _Connection(H11Protocol):
-    """An HTTP connection with deadlines. uvicorn's own would wait forever for the end of a request."""
+    """An HTTP connection with deadlines, because uvicorn would wait forever for a request to end."""
 
     shares: ClassVar[Shares]
     """The open connections by address, so that one caller cannot take them all."""
@@ -60,16 +60,17 @@ class _Connection(H11Protocol):
         self._deadline = self.loop.call_later(seconds, self._overdue)
 
     def _make_room(self) -> None:
-        """Close the longest idle connection of this address, which is this one if all others are busy.
+        """Close the connection of this address that has been idle the longest.
 
-        Behind a proxy all users have one address, so one user's idle connections must not stay.
+        If all others are busy, that is this connection. Behind a proxy all users share one address, so
+        one user's idle connections must not lock out the others.
         """
         others = (each for each in self.connections if isinstance(each, _Connection))
         idle = (each for each in others if each.is_idle_from(self._address))
         min(idle, key=attrgetter("_idle_since"), default=self).transport.abort()
 
     def is_idle_from(self, address: str) -> bool:
-        """Return whether it is an open connection from this address that is not being served."""
+        """Return whether this is an open connection from `address` with no request being served."""
         is_open = self._address == address and not self.transport.is_closing()
         return is_open and not self._is_being_served()
 

@@ -17,7 +17,7 @@ from streamlog.model.errors import StreamlogError
 
 
 class HttpsCertificate:
-    """Holds the last good certificate. New connections get it, and open ones are not affected."""
+    """The last valid certificate of an HTTPS server. A reload affects only new connections."""
 
     def __init__(self, cert_file: Path, key_file: Path, *, for_grpc: bool = False) -> None:
         """Read the files, which blocks. Raises CommandFailed if they cannot be served."""
@@ -59,7 +59,10 @@ class HttpsCertificate:
             _print_note(f"reloaded the certificate {self._files[0]}")
 
     def _switch(self, connection: ssl.SSLObject | ssl.SSLSocket, *_: object) -> None:
-        """OpenSSL calls this in every handshake, also if the client names no server."""
+        """Give a new connection the current certificate.
+
+        OpenSSL calls this in every handshake, even if the client sends no server name.
+        """
         connection.context = self._current
 
 

@@ -63,8 +63,9 @@ class Answer(Protocol):
 
 
 Ask = Callable[[str], Awaitable[Answer | None]]
-"""A function that runs on the event loop and returns the answer for a path, or None if it is
-unknown.
+"""A function that returns the response for a path, or None if the path is unknown.
+
+It runs on the event loop.
 """
 
 
@@ -205,7 +206,7 @@ class _Server(socketserver.ThreadingMixIn, HTTPServer):
 
 
 async def _asking(ask: Ask, path: str, abandoned: threading.Event) -> Answer | None:
-    """Answer unless the request has timed out, so that a recovered loop skips the probes it missed."""
+    """Handle the request unless it has timed out, so that a recovered loop skips missed probes."""
     return None if abandoned.is_set() else await ask(path)
 
 

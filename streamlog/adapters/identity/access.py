@@ -1,6 +1,4 @@
-"""Builds a node's `AccessPorts` from the admin password file, the audit file and the OpenID
-provider.
-"""
+"""Builds a node's `AccessPorts` from its admin password file, audit file and OpenID provider."""
 
 from __future__ import annotations
 
@@ -26,8 +24,9 @@ _LOG = logging.getLogger(__name__)
 
 @asynccontextmanager
 async def access_ports(config: NodeConfig) -> AsyncIterator[AccessPorts]:
-    """Provide the ports. Entering blocks the loop, so enter before the node starts and exit after
-    it stops.
+    """Provide the node's `AccessPorts` while the block runs.
+
+    Entering blocks the event loop, so enter before the node starts, and exit after it has stopped.
 
     Raises:
         StreamlogError: INVALID_CONFIG, which names the setting and the problem with its file.

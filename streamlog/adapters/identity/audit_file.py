@@ -40,7 +40,10 @@ _LOG = logging.getLogger(__name__)
 
 
 class AuditFile:
-    """Queues a node's audit events and writes them to a file. Each counter has one writing thread."""
+    """Queues a node's audit events, and writes them to a file on a background thread.
+
+    The counters need no lock, because each is changed by only one thread.
+    """
 
     def __init__(self, path: Path) -> None:
         """Open the file, which blocks, and start the thread. Raises OSError."""
@@ -116,9 +119,7 @@ class AuditFile:
             raise
 
     def _rotate(self, coming_bytes: int) -> None:
-        """Rotate the file if `coming_bytes` would not fit, and reopen it if its path now names
-        another.
-        """
+        """Rotate the file if `coming_bytes` would not fit, and reopen it if it was renamed or deleted."""
         path = self._path
         # A link, such as /dev/stdout, is not ours to rename.
         is_own = path.is_file() and not path.is_symlink()

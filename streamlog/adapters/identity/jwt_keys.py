@@ -99,9 +99,7 @@ class JwtVerifier:
         }
 
     def verify(self, token: str, now_ms: int) -> Claims:
-        """Verify the token and return its claims. The only exception that it raises is
-        TokenRefused.
-        """
+        """Verify the token and return its claims. Raises TokenRefused, and no other exception."""
         name = _key_name(token)
         if (key := self.keys.get(name)) is None:
             raise UnknownKey(f"{self._config.oidc_issuer} does not publish the token's key")
@@ -165,8 +163,9 @@ def _time_ms(claims: Mapping[str, Any], name: str) -> int:
 
 
 def _claim(claims: Mapping[str, Any], name: str) -> object:
-    """Return the claim with this name, or else follow its dots, as in Keycloak's
-    realm_access.roles.
+    """Return the claim with this name, or None.
+
+    If no claim has the exact name, its dots are a path, as in Keycloak's `realm_access.roles`.
     """
     found: object = claims
     for part in [name] if name in claims else name.split("."):

@@ -42,6 +42,7 @@ REFRESH_S: Final = 300.0
 RETRY_S: Final = 1.0
 """The pause after a failed fetch. It doubles with each further failure, up to ASK_AGAIN_S."""
 ASK_AGAIN_S: Final = 30.0
+"""The shortest time between two fetches for unknown keys, and the longest pause after a failure."""
 KEEP_S: Final = 86_400.0
 FETCH_S: Final = 10.0
 """The time limit for fetching one document, from the DNS lookup to the last byte."""
@@ -135,6 +136,7 @@ class OidcProvider:
 
 
 async def _happens(event: asyncio.Event, within_s: float) -> bool:
+    """Wait up to `within_s` for the event, and return whether it was set."""
     with suppress(TimeoutError):
         async with asyncio.timeout(within_s):
             return await event.wait()

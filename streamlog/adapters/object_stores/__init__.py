@@ -1,4 +1,4 @@
-"""Implements `streamlog.model.object_store` for a `folder`, and for a bucket that speaks `s3`.
+"""Implements `streamlog.model.object_store` for a folder (`folder`) and for an S3 bucket (`s3`).
 
 `location.open_store` chooses between them.
 """

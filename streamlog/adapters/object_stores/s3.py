@@ -90,7 +90,10 @@ class S3Store:
         except BaseError as error:
             raise ValueError(f"cannot use {location}: {str(error).splitlines()[0]}") from None
         self._has_answered = False
-        """Until a request has succeeded, a server that cannot be reached may be a typing error."""
+        """Whether any request has succeeded.
+
+        Until then, an unreachable server may be a mistyped address, so the error counts as permanent.
+        """
         self._lacks_conditions = False
 
     async def put(self, name: str, content: bytes, *, exclusive: bool = False) -> None:

@@ -14,8 +14,10 @@ from typing import Final
 from streamlog.model.redaction import redact_urls
 
 INSTANCE_ROLE: Final = "STREAMLOG_S3_INSTANCE_ROLE"
-"""Outside of EC2, a request to its metadata service only ends in a confusing timeout, so this
-variable must allow it."""
+"""The environment variable that allows using the role of an EC2 instance.
+
+It must be set explicitly, because outside EC2 the metadata service only causes a confusing timeout.
+"""
 CA_BUNDLE: Final = "AWS_CA_BUNDLE"
 
 _CREDENTIALS: Final = (
@@ -26,7 +28,7 @@ _CREDENTIALS: Final = (
 )
 _OTHERS: Final = ("AWS_SESSION_TOKEN", "AWS_REGION", "AWS_CHECKSUM_ALGORITHM")
 _ENDPOINTS: Final = ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT")
-"""The first of these that is set has the server's address."""
+"""The variables that can hold the server's address. The first one that is set is used."""
 _URL: Final = re.compile(r"https?://([\w.-]+|\[[\w:]+\])(:\d{1,5})?(/[\w./-]*)?", re.ASCII)
 
 

@@ -115,8 +115,9 @@ class PeerChannel:
         trust: PeerTrust,
         node_id: int | None,
     ) -> None:
-        """Prepare the channel. With TLS, only node `node_id` is accepted, or any node if it is
-        None.
+        """Prepare the channel.
+
+        With TLS, only the node `node_id` is accepted as the peer, or any node if `node_id` is None.
         """
         self._address, self._trust, self._node_id = address, trust, node_id
         self._frame_bytes_max = message_bytes_max + MESSAGE_SLACK_BYTES
@@ -155,7 +156,7 @@ class PeerChannel:
         finally:
             if not accepted:
                 connection.release()
-                self._idle.clear()  # The others have probably met the same fate.
+                self._idle.clear()  # The other idle connections are probably broken too.
         return connection if accepted else None
 
     async def _offer_on_new(self, method: str) -> ClientConnection | None:
@@ -201,7 +202,7 @@ class PeerChannel:
             if answer is None:
                 reason = f"{self._address} ended {method} without an answer"
                 raise CallFailed(StatusCode.INTERNAL, reason)
-            await stream.receive()  # its status
+            await stream.receive()  # Wait for the call's final status.
             return answer
         finally:
             stream.cancel()
@@ -241,6 +242,7 @@ class PeerChannel:
             raise CallFailed(StatusCode.UNAVAILABLE, reason) from None
 
     async def _reach(self, method: str) -> ClientConnection:
+        """Connect to the cached peer endpoint, and discover the endpoint again if that fails."""
         if any(connection.broken for connection in self._connections):
             # A caller that saw the failure may retry before that connection has closed.
             self._endpoints.forget(self._address)
@@ -300,8 +302,9 @@ class PeerChannel:
         return connection
 
     def _tls_for(self, endpoint: pb.PeerEndpointResponse) -> PeerTls | None:
-        """Return the TLS to use, or None. Raises CallFailed if the nodes' peer.tls settings
-        conflict.
+        """Return the certificates to connect with, or None for clear text.
+
+        Raises CallFailed if the two nodes' peer.tls settings conflict.
         """
         if self._trust.required and not endpoint.tls:
             raise self._endpoints.refused(self._address, "peer.tls is off there and required here")

@@ -45,17 +45,16 @@ class Endpoints:
     """Caches peer endpoints by the nodes' client addresses. All channels of a network share it."""
 
     def __init__(self, certificates: Certificates, *, tls_first: bool) -> None:
-        """Start with an empty cache. `tls_first` says whether to try TLS first at an unknown
-        address.
-        """
+        """Start with an empty cache. `tls_first` says whether to try TLS first at a new address."""
         self._certificates, self._tls_first = certificates, tls_first
         self.known: dict[str, pb.PeerEndpointResponse] = {}
         self.last: dict[str, pb.PeerEndpointResponse] = {}
         """The last known endpoints, including those that `forget` has removed from `known`."""
         self._speaks_tls: dict[str, bool] = {}
         self._unreachable: dict[str, int] = {}
-        """The peer ports that could not be reached. Each node is notified in the next request to
-        it.
+        """The peer ports that could not be reached, by address.
+
+        The next `PeerEndpoint` request to each node reports its port.
         """
         self._turns = WeakValueDictionary[tuple[str, int | None], asyncio.Semaphore]()
         self._log_limit = LogLimit(time.monotonic)
@@ -101,6 +100,7 @@ class Endpoints:
         return CallFailed(StatusCode.UNAVAILABLE, f"{address}: {reason}")
 
     async def _ask(self, address: str, request: bytes, timeout_ms: float) -> bytes:
+        """Call `PeerEndpoint`, trying both clear text and TLS. Raises CallFailed."""
         own = self._certificates.listener
         first = self._speaks_tls.get(address, self._tls_first)
         failures = []
@@ -140,6 +140,7 @@ async def _has_one_ip_address(address: str) -> bool:
 
 
 def _remember(table: dict[str, Value], address: str, value: Value) -> None:
+    """Store a value by address, and clear the table first if it has ENDPOINTS_MAX entries."""
     if len(table) >= ENDPOINTS_MAX:
         table.clear()
     table[address] = value

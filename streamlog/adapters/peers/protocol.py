@@ -47,7 +47,7 @@ T = TypeVar("T")
 
 @dataclass(slots=True)
 class _Taker(Generic[T]):
-    """A call of `receive_each` that sleeps. It takes no more messages once it is woken."""
+    """A `receive_each` call that is waiting. Once it is woken, it is passed no more messages."""
 
     take: Callable[[bytes], T | None]
     woken: asyncio.Future[None]
@@ -316,9 +316,7 @@ def _wake(waiter: asyncio.Future[None] | None) -> None:
 
 
 def _set_options(connection: socket.socket) -> None:
-    """Disable Nagle's algorithm, and enable keepalive to detect a vanished peer on an idle
-    connection.
-    """
+    """Disable Nagle's algorithm, and enable keepalive to detect a vanished peer while idle."""
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     keep_alive(connection, _KEEPALIVE_IDLE_S)
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, _UNACKNOWLEDGED_MS)

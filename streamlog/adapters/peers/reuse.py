@@ -27,13 +27,16 @@ UNARY_CALLS: Final = "/streamlog.peers/UnaryCalls"
 IDLE_MAX: Final = 4
 """A channel keeps at most this many idle connections."""
 REUSE_MS: Final = 60_000
-"""A connection is reused for this long after it was opened. Then the host is resolved again."""
+"""How long after its opening a connection may be reused. A new one resolves the host again."""
 ACCEPT_TIMEOUT_MS: Final = 500
 """An idle connection counts as broken if the server does not accept a call within this time."""
 
 
 async def offer_call(connection: ClientConnection, method: str) -> None:
-    """Wait until the server accepts a call. Raises CallFailed, and then nothing was called."""
+    """Send a call's method, and wait until the server accepts the call.
+
+    Raises CallFailed, in which case the handler has not run.
+    """
     await connection.send(method.encode("ascii"))
     await _next_message(connection)
 
@@ -59,7 +62,7 @@ async def _next_message(connection: ClientConnection) -> bytes:
 
 
 class IdleConnections:
-    """This pool holds the connections of one channel between their calls."""
+    """A pool of one channel's connections that are waiting for their next unary call."""
 
     def __init__(self) -> None:
         self._timers: dict[ClientConnection, asyncio.TimerHandle] = {}

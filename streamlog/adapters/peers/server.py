@@ -70,9 +70,7 @@ _LOG = logging.getLogger(__name__)
 
 
 class ServerConnection(PeerConnection):
-    """The server's end of a connection. After the preface, it is a
-    `replication.ports.ServerStream`.
-    """
+    """The server's end of a connection. After the preface, it is a `replication.ports.ServerStream`."""
 
     _GONE = "the client is gone"
 
@@ -336,9 +334,7 @@ class NodeListener:
             task.add_done_callback(lambda _: self._connections.pop(connection, None))
 
     async def close(self, grace_ms: float) -> None:
-        """Stop accepting calls, cancel those that outlast `grace_ms`, and wait until all are
-        closed.
-        """
+        """Stop accepting calls, cancel any that outlast `grace_ms`, and wait until all are closed."""
         self._open = False
         await self.acceptor.close()
         for connection in list(self._connections):

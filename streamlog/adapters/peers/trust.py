@@ -49,7 +49,7 @@ class PeerTrust:
         self.required = required
         """Whether clear text is forbidden in both directions."""
         self.is_removed: Callable[[int], bool] = lambda _node_id: False
-        """Reports whether a node was removed. The owner of the cluster's metadata sets it."""
+        """A callback that says whether a node id was removed. The owner of the metadata sets it."""
         self._verified: dict[PeerConnection, _Verified] = {}
 
     @property
@@ -60,8 +60,9 @@ class PeerTrust:
     def identify(
         self, connection: PeerConnection, transport: asyncio.BaseTransport, tls: PeerTls
     ) -> int:
-        """Return the id of the node that completed a handshake with `tls`. Raises
-        CertificateRefused.
+        """Return the id of the node that completed a TLS handshake, and start tracking the connection.
+
+        `tls` is this node's certificates in that handshake. Raises CertificateRefused.
         """
         certificate = transport.get_extra_info("peercert")
         names = certificate.get("subjectAltName", ())

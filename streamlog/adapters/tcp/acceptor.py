@@ -62,10 +62,9 @@ class Acceptor(ABC):
         self._log_limit = LogLimit(time.monotonic)
 
     async def bind(self, host: str, port: int) -> int:
-        """Listen on every address of the host, and return the port. For port 0, the system chooses
-        one.
+        """Listen on every address of the host, and return the port.
 
-        Raises OSError with the errno, the reason and host:port.
+        For port 0, the system chooses one. Raises OSError with the errno, the reason and host:port.
         """
         address = f"[{host}]:{port}" if ":" in host else f"{host}:{port}"
         try:
@@ -211,7 +210,7 @@ class PeerAcceptor(Acceptor):
     async def _connect(
         self, accepted: socket.socket, host: str, port: int, deadline: asyncio.Timeout
     ) -> None:
-        del port, deadline  # A node never waits for a turn.
+        del port, deadline  # A node's TLS handshake is never queued, so its deadline stays.
         first = None if self._trust.tls is None else await self._peek(accepted)
         if first == b"":
             return  # a probe of the port

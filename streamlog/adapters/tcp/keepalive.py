@@ -1,4 +1,4 @@
-"""Turns on TCP keepalive, with which the kernel notices a peer that has vanished without a word."""
+"""Turns on TCP keepalive, so that the kernel detects a peer that vanished without closing."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ PROBES: Final = 3
 
 
 def keep_alive(connection: socket.socket, idle_s: int) -> None:
-    """Probe the connection after `idle_s` of silence, and break it after as long again."""
+    """Probe the connection after `idle_s` of silence, and drop it after another `idle_s` unanswered."""
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, idle_s)
     connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPINTVL, max(1, idle_s // PROBES))

@@ -52,7 +52,10 @@ async def accept_tls(
 
 
 class _Transport(asyncio.Transport):
-    """Invariant: the loop watches the socket for writing exactly while there is unsent output."""
+    """A TLS transport in which OpenSSL reads and writes the socket directly.
+
+    Invariant: the loop watches the socket for writing exactly while there is unsent output.
+    """
 
     def __init__(self, secured: ssl.SSLSocket, protocol: asyncio.Protocol) -> None:
         self._loop = asyncio.get_running_loop()

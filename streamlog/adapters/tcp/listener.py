@@ -42,7 +42,10 @@ if TYPE_CHECKING:
     from streamlog.adapters.tcp.websocket import WebSocket
 
 MQTT_UNSENT_BYTES_MAX: Final = 16 << 10
-"""The output above which an MQTT client counts as behind. One message may go to thousands."""
+"""The unsent output above which writing to an MQTT client pauses.
+
+It is small, because one message may go to thousands of clients.
+"""
 _ESTABLISHED: Final = b"\1"
 """The first byte of TCP_INFO while neither side has closed the connection."""
 _PEEKED_BYTES: Final = 16
@@ -183,7 +186,10 @@ class TcpListener(Acceptor):
             stream.on_large = partial(self._count_large, host)
 
     def _count_large(self, host: str, stream: SocketStream) -> None:
-        """Bound the memory of the many connections that may wait for a check of their password."""
+        """Track a connection that has sent much before logging in, and evict one if there are too many.
+
+        This bounds the memory of the many connections that may be waiting for a password check.
+        """
         pool = self._pool
         if len(pool.large) >= LARGE_BEFORE_LOGIN_MAX:
             pool.large = {each: at for each, at in pool.large.items() if not each.user}
@@ -238,6 +244,6 @@ def _certified(transport: asyncio.Transport) -> Principal:
 
 
 def _grpc_peer_name(host: str) -> str:
-    """Format a host as gRPC does, so that both protocols share its login limit and its audit name."""
+    """Format a host as gRPC does, so that login limits and the audit log use one name for it."""
     host = host.removeprefix("::ffff:")
     return f"ipv6:%5B{host}%5D" if ":" in host else f"ipv4:{host}"

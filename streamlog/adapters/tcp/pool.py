@@ -16,11 +16,14 @@ from streamlog.model.shares import Shares, limit_within
 from streamlog.serving.turns import Turns
 
 GRPC_DIVISOR: Final = 4
-"""On a node that serves MQTT, the gRPC listeners together get at most one in this many connections."""
+"""On a node that serves MQTT, the gRPC listeners get at most its connection limit divided by this."""
 RESERVE_DIVISOR: Final = 10
-"""One in this many of the pool's connections is divided equally, so no listener can be shut out."""
+"""The pool's size divided by this is a reserve that its listeners split equally.
+
+The reserve ensures that one busy listener cannot shut the others out.
+"""
 OPENING_MAX: Final = 16_384
-"""The most sockets whose handshake has not ended. Until its turn, each needs only a task."""
+"""The most accepted sockets whose handshake has not ended. While it waits, each needs only a task."""
 OPENING_MIN: Final = 16
 TLS_HANDSHAKES_MAX: Final = 512
 TLS_HANDSHAKES_PER_ADDRESS_MAX: Final = 128

@@ -17,7 +17,7 @@ from streamlog.model.shares import Shares
 
 READ_AHEAD_BYTES: Final = 64 << 10
 SMALL_BYTES: Final = 4 << 10
-"""An ordinary login fits into this many bytes."""
+"""The most bytes that an ordinary login needs. Connections that send more before it are limited."""
 LINGER_S: Final = 5.0
 """How long to continue after one side has closed, to handle earlier requests (acks=0) or to send
 the last response.
@@ -56,15 +56,18 @@ class SocketStream(asyncio.Protocol):
         self.buffer, self._wanted = bytearray(), 0
         self._arrived = Wakeup()
         self._caught_up: asyncio.Event | None = None
-        """Exists only while the client is behind, because an event takes almost a kilobyte."""
+        """The event that is set when the unsent output has drained, or None while writing is not paused.
+
+        It is created only when needed, because an event takes almost a kilobyte.
+        """
         self.is_paused = False
         self.user = ""
         self.is_closed, self.received_bytes = False, 0
         self.on_writable: Callable[[], None] | None = None
         self.on_proxy_header: Callable[[], None] | None = None
-        """Is called if the input begins with a PROXY header, which also ends the connection."""
+        """A callback for input that begins with a PROXY header, which also ends the connection."""
         self.on_large: Callable[[SocketStream], None] | None = None
-        """Is called once if more than SMALL_BYTES arrive before `claim`."""
+        """A callback that runs once if more than SMALL_BYTES arrive before the client has logged in."""
         self._serving: asyncio.Timeout | None = None
 
     async def serve(self, handler: StreamHandler) -> None:

@@ -36,7 +36,7 @@ class WebSocket(asyncio.Protocol, asyncio.Transport):
         self._stream, self._upgrades, self._refused = stream, upgrades, refused
         self._loop = asyncio.get_running_loop()
         self.opened: asyncio.Future[bool] = self._loop.create_future()
-        """Completes when the opening handshake ends, and says whether it succeeded."""
+        """A future that completes when the opening handshake ends, with whether it succeeded."""
         self._request: bytearray | None = bytearray()
         self._frames = Connection(ConnectionType.SERVER)
         self._ping: Ping | None = None
@@ -171,7 +171,7 @@ class WebSocket(asyncio.Protocol, asyncio.Transport):
             self._socket.close()
 
     def _end(self) -> None:
-        """Tell the stream that no more input will come, without waiting for the socket to drain."""
+        """Notify the stream that its input has ended, without waiting for the socket to drain."""
         if not self._has_ended:
             self._has_ended = True
             if not self.opened.done():

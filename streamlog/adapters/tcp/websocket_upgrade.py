@@ -49,7 +49,7 @@ class UpgradeRefused(Exception):
 
 
 class Upgrades:
-    """Decides which requests one listener accepts."""
+    """Validates and answers the WebSocket upgrade requests of one listener."""
 
     def __init__(self, listener: ListenerConfig, config: NodeConfig) -> None:
         self._protocol = protocol = PROTOCOLS[listener.protocol]

@@ -1,4 +1,4 @@
-"""Finds the advertised hosts that a node would lose by changing to a new certificate."""
+"""Finds the advertised hosts that the current certificate covers, but a new certificate does not."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ class ServerTls(Protocol):
 
 
 def lost_hosts(config: NodeConfig, held: ServerTls, new: ServerTls) -> list[str]:
-    """Return the hosts of TLS listeners for which only the held certificate is valid. This blocks."""
+    """Return the TLS listeners' hosts for which `held` is valid and `new` is not. This blocks."""
     listeners = (each for each in config.client_listeners if each.protocol not in CLEAR_TEXT)
     hosts = sorted({host_of(each.advertised) for each in listeners})
     return [host for host in hosts if _is_valid_for(held, host) and not _is_valid_for(new, host)]

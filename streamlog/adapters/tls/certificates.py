@@ -112,7 +112,7 @@ class Certificates:
         """The last logged text and its time, by event and setting."""
 
     def for_listeners(self) -> ListenerTls:
-        """Return the set for clients. It exists whenever the settings enable TLS on a listener."""
+        """Return the certificates for clients. They exist whenever a listener has TLS."""
         assert self.listener is not None
         return self.listener
 
@@ -151,7 +151,7 @@ class Certificates:
             self.listener = await self._renewed("tls.cert.file", self.listener, self._next_listener)
 
     def _next_listener(self, config: NodeConfig) -> ListenerTls:
-        """Load the set for clients, and refuse one that would lock them out. This blocks."""
+        """Load the certificates for clients, unless they omit an advertised host. This blocks."""
         held, found = self.for_listeners(), load_listener_tls(config)
         if found != held and (lost := lost_hosts(config, held, found)):
             why = (
@@ -162,6 +162,7 @@ class Certificates:
         return found
 
     async def _renewed(self, key: str, held: Tls, load: Callable[[NodeConfig], Tls]) -> Tls:
+        """Reload one set of certificate files, and return it, or `held` if the files are unusable."""
         try:
             found = await asyncio.to_thread(load, self._config)
             self._refusals.pop(key, None)
@@ -295,7 +296,10 @@ def reason_of(error: OSError) -> str:
 
 
 class _Files:
-    """The contents of one set of files. Any method may raise StreamlogError(INVALID_CONFIG)."""
+    """The contents of a certificate file, its key file and its CA file.
+
+    Any method may raise StreamlogError(INVALID_CONFIG).
+    """
 
     def __init__(
         self, settings: tuple[str, str, str], cert_file: str, key_file: str, ca_file: str

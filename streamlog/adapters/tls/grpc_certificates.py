@@ -15,7 +15,7 @@ from streamlog.model import key_types
 
 
 def chain_problem(chain: Sequence[x509.Certificate], cas: Sequence[x509.Certificate]) -> str:
-    """Check a server's or a client's certificate, its intermediates, and the CAs that signed them."""
+    """Return why gRPC would refuse a certificate, its intermediates or their CAs, or else ""."""
     if problem := key_types.own_key_problem(_der(chain[0])):
         return problem
     with suppress(
@@ -38,7 +38,7 @@ def chain_problem(chain: Sequence[x509.Certificate], cas: Sequence[x509.Certific
 
 
 def authority_problem(ca: x509.Certificate) -> str:
-    """Check the certificate of a CA."""
+    """Return why gRPC would refuse the key of a CA, or else ""."""
     if (found := key_types.key_type(_der(ca))) in key_types.ISSUER_KEYS:
         return ""
     return (

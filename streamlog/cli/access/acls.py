@@ -46,6 +46,8 @@ if TYPE_CHECKING:
 
 
 def _adding(help_text: str, *, deny: bool) -> Callable[..., None]:
+    """Return the handler of `acl allow` or `acl deny`, which differ only in their help and in `deny`."""
+
     def add(
         target: Target,
         principal: Principal,
@@ -91,7 +93,10 @@ def _adding(help_text: str, *, deny: bool) -> Callable[..., None]:
 
 
 async def _note_missing_topics(admin: Admin, names: list[str]) -> None:
-    """Point out names that may be typing errors. An ACL may be added before its topic exists."""
+    """Print a note for each topic that does not exist, because its name may be a typo.
+
+    This is not an error, because an ACL may be added before its topic exists.
+    """
     from streamlog.client import ClientError
 
     try:
@@ -105,6 +110,7 @@ async def _note_missing_topics(admin: Admin, names: list[str]) -> None:
 
 
 async def _note_missing_queues(admin: Admin, paths: list[str]) -> None:
+    """Print a note for each Service Bus queue that does not exist, because its name may be a typo."""
     from streamlog.client import ClientError
 
     with suppress(ClientError):  # The ACLs are stored, so the command must not fail.
@@ -193,6 +199,7 @@ async def list_acls(
 
 
 def _applies(acl: Acl, resource: Resource) -> bool:
+    """Return whether an ACL covers a resource. An MQTT filter is also covered by ACLs of its exchange."""
     kind, name = resource
     if kind is ResourceType.MQTT_TOPIC and name != ANY:
         asked = levels_of(name.replace(OWN_LEVEL, "+"))

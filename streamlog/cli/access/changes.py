@@ -104,6 +104,7 @@ def _rows(entries: Sequence[AccessEntry]) -> list[dict[str, Any]]:
 
 
 def _lines(made: AccessChange, *, done: bool) -> list[str]:
+    """Return one line of text for each added, removed or changed entry. `done` is False in a preview."""
     added, removed = (dict.fromkeys(map(str, each)) for each in (made.added, made.removed))
     remove, add, alter = (
         ("removed", "added", "changed") if done else ("would remove", "would add", "would change")

@@ -33,6 +33,7 @@ _NOT_ENFORCED: Final = {
     "off": "everybody may do everything",
     "optional": "clients that do not log in may do everything",
 }
+"""The authentication modes in which ACLs do not restrict every client, each with what it allows."""
 
 
 async def check(

@@ -44,8 +44,9 @@ class NewSecret:
 
     @contextmanager
     def kept(self) -> Iterator[None]:
-        """Wrap the call that activates the secret, so that a failure cannot lose it.
+        """Wrap the call that activates the secret, so that a failure cannot lose the secret.
 
+        The file is written first, and is deleted again only if the change was certainly refused.
         Raises CommandFailed if the file cannot be written.
         """
         from streamlog.client import ClientError

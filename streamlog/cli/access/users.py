@@ -202,7 +202,10 @@ def delete(
 
 
 async def _warn_of_owned_queues(admin: Admin, user: str) -> None:
-    """Name the queues that stop without their owner. Deleting a user must not wait for this."""
+    """Warn about the user's queues, which stop delivering once their owner is deleted.
+
+    The lookup has a short timeout and its errors are ignored, so that it cannot block the deletion.
+    """
     from streamlog.client import ClientError
 
     with suppress(ClientError, TimeoutError):
@@ -217,7 +220,10 @@ async def _warn_of_owned_queues(admin: Admin, user: str) -> None:
 
 
 async def _warn_of_lost_messages(admin: Admin, user: str) -> None:
-    """Count the subscriptions that end with their user. Deleting a user must not wait for this."""
+    """Warn about the durable subscriptions and MQTT sessions that are deleted with the user.
+
+    The lookup has a short timeout and its errors are ignored, so that it cannot block the deletion.
+    """
     from streamlog.client import ClientError
     from streamlog.model.messaging.names import own_queue_name
 

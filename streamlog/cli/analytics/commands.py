@@ -190,6 +190,7 @@ def _is_default(context: typer.Context) -> bool:
 
 
 def _source(target: Target, start: str, value_form: str, keep_invalid: bool) -> Source:
+    """Return the `Source` that reads the records which `--from` and `--values` select."""
     from streamlog.cli.analytics.value_forms import parse_values
     from streamlog.tools.analytics.source import Source
 
@@ -199,6 +200,7 @@ def _source(target: Target, start: str, value_form: str, keep_invalid: bool) -> 
 
 
 def _require(extra: str, *packages: str) -> None:
+    """Raise CommandFailed with the install command if a package of an optional extra is missing."""
     from streamlog.client.extras import require_extra
 
     try:

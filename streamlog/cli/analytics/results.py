@@ -16,7 +16,7 @@ from streamlog.model.csv_escaping import csv_cell
 def print_rows(
     names: Sequence[str], rows: Sequence[Sequence[str | None]], is_first: bool, *, output: str
 ) -> None:
-    """Print the next rows of `text_rows`."""
+    """Print one batch of a query's result rows. `is_first` adds the column names to a table or CSV."""
     text = io.StringIO()
     lines = [names, *rows] if is_first else rows
     if output == "json":
@@ -42,7 +42,7 @@ def print_rows(
 
 
 def _keys(names: Sequence[str]) -> list[str]:
-    """Return unique JSON keys for the columns. A reader keeps only the last of two equal keys."""
+    """Return a unique, quoted JSON key for each column, because JSON parsers drop duplicate keys."""
     unique: list[str] = []
     for name in names:
         key, number = name, 0

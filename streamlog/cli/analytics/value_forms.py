@@ -26,6 +26,7 @@ _TYPES: Final = {
 
 
 def parse_values(text: str) -> Values:
+    """Parse `--values` into a form's name, an Arrow schema or a protobuf class. Raises CommandFailed."""
     form, _, rest = text.partition(":")
     if text in ("bytes", "json", "schema"):
         return text
@@ -46,6 +47,7 @@ def _field(text: str) -> pa.Field:
 
 
 def _message(path: str, name: str) -> type[Message]:
+    """Load a protobuf message class from a descriptor set file. Raises CommandFailed."""
     pool = DescriptorPool()
     try:
         files = FileDescriptorSet.FromString(Path(path).read_bytes()).file

@@ -60,6 +60,7 @@ def describe(
 
 
 async def _described(repository: Repository, number: int | None) -> tuple[Manifest, str]:
+    """Return a backup's manifest, and a phrase that counts its MQTT sessions and retained messages."""
     manifest, sessions, retained = await repository.choose(number), set[tuple[str, ...]](), 0
     for source, saved in manifest.states.items():
         if source.partition("/")[0] in (MESSAGING, SESSIONS):

@@ -35,7 +35,10 @@ INTERVAL_MS: Final = 5_000
 
 
 def _duration_ms(text: str) -> int:
-    """A bare number is refused, because `--keep 30` would otherwise remove nearly every backup."""
+    """Parse a duration of at least one second that has a unit.
+
+    A bare number is refused, because `--keep 30` would otherwise remove nearly every backup.
+    """
     duration_ms = parse_quantity(text, "ms")
     if duration_ms is None or text.isdigit() or duration_ms < 1_000:
         raise typer.BadParameter(

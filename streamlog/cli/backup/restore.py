@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 
 
 class Kind(StrEnum):
-    """A restore can apply these kinds of state besides the records and settings of topics."""
+    """The kinds of state that a restore can apply besides the records and settings of topics."""
 
     GROUPS = "groups"
     QUEUES = "queues"
@@ -174,6 +174,7 @@ def restore(
 def _kinds(
     has_topics: bool, new_name: str | None, added: set[Kind], omitted: set[Kind]
 ) -> set[Kind]:
+    """Return the kinds of state that `--topic`, `--as`, `--with` and `--without` select together."""
     if both := added & omitted:
         raise CommandFailed(f"{min(both)} is given to both --with and --without", EXIT_USAGE)
     if new_name is None:

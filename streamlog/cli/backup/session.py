@@ -65,7 +65,7 @@ def repository_at(location: str) -> Iterator[Repository]:
 
 @asynccontextmanager
 async def calls_to(target: Target) -> AsyncIterator[Calls]:
-    """Connect to the cluster."""
+    """Connect to the cluster with the long timeouts of a backup, and add advice to its errors."""
     from streamlog.client import ClientError
     from streamlog.client.connections.cluster_metadata import ClusterMetadata
     from streamlog.model.errors import UNIMPLEMENTED
@@ -92,7 +92,10 @@ async def calls_to(target: Target) -> AsyncIterator[Calls]:
 
 @asynccontextmanager
 async def shown(tally: Tally, trouble: Callable[[], object] = lambda: None) -> AsyncIterator[None]:
-    """Show the tally during the block. `trouble` returns why the work is stalled, or None."""
+    """Show the progress in `tally` while the block runs.
+
+    `trouble` returns why the work is stalled, or None.
+    """
 
     async def tick(status: StatusLine) -> None:
         reported_s = time.monotonic()

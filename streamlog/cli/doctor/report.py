@@ -71,7 +71,7 @@ def doctor(
 
 
 def _addressed(finding: Finding, variables: str) -> Finding:
-    """Put the variables before the finding's command, and before each command in its remedy."""
+    """Prefix each command in a finding with the environment variables that select this cluster."""
     return replace(
         finding,
         remedy=_MENTIONED_COMMAND.sub(lambda _: variables, finding.remedy),

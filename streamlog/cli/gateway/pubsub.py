@@ -92,7 +92,7 @@ def serve(
 
 
 def _problem(endpoint: Endpoint, project: str, trust: Security, *, shares_token: bool) -> str:
-    """Return what is wrong with the options, or "" if they can be served."""
+    """Return why the combination of options is invalid, or "" if it is valid."""
     if not re.fullmatch("[A-Za-z0-9_.:-]{1,100}", project):
         return f"--project {project!r} is not the id of a project, such as my-project"
     if endpoint.is_exposed and not endpoint.https:
@@ -109,7 +109,7 @@ def _problem(endpoint: Endpoint, project: str, trust: Security, *, shares_token:
 
 
 def require_pubsub() -> None:
-    """Raise CommandFailed with the install command if the extra is missing."""
+    """Raise CommandFailed with the install command if the optional `pubsub` extra is missing."""
     from streamlog.client.extras import require_extra
 
     try:
@@ -129,7 +129,7 @@ def pubsub_line(address: str, *, has_tls: bool) -> str:
 async def serving_pubsub(
     endpoint: Endpoint, bootstrap: str, trust: Security, project: str = PROJECT
 ) -> AsyncIterator[str]:
-    """Serve for the duration of the block, and yield host:port. Raises CommandFailed.
+    """Serve the Pub/Sub API while the block runs, and yield its host:port. Raises CommandFailed.
 
     A login in `trust` is used only if the endpoint has no TLS.
     """

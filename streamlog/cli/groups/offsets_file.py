@@ -107,6 +107,7 @@ def _from_csv(text: str, where: str) -> Iterator[tuple[str, dict[str, Any]]]:
 
 
 def _position(place: str, row: dict[str, Any]) -> tuple[tuple[str, int], int | None]:
+    """Return the (topic, partition) of one row and its offset, which is None if the row has none."""
     topic, offset = row.get("topic"), row.get("offset")
     partition = _number(row.get("partition"))
     if not isinstance(topic, str) or not topic:

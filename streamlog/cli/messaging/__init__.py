@@ -1,1 +1,1 @@
-"""The `streamlog messaging` commands, which manage what AMQP clients use."""
+"""The `streamlog messaging` commands, for virtual hosts, exchanges, queues, bindings and connections."""

@@ -140,6 +140,7 @@ async def delete(
 
 
 def _one_of(prefix: str, *names: str | None) -> tuple[str, str]:
+    """Return the kind and name of the one queue, exchange or topic given. Raises CommandFailed."""
     kinds = zip((QUEUE, EXCHANGE, TOPIC), names, strict=True)
     if len(given := [(kind, name) for kind, name in kinds if name is not None]) != 1:
         why = f"give exactly one of {prefix}queue, {prefix}exchange and {prefix}topic"
@@ -150,7 +151,7 @@ def _one_of(prefix: str, *names: str | None) -> tuple[str, str]:
 def _ends(
     source: str, from_topic: bool, to: tuple[str, str], key: str
 ) -> tuple[str, dict[str, str]]:
-    """Return a binding in words, and as the arguments of the admin's methods."""
+    """Return a description of a binding, and the keyword arguments that identify it to `Admin`."""
     kind, with_key = TOPIC if from_topic else EXCHANGE, f" with the key {key!r}" if key else ""
     ends = {"source_kind": kind, "source": source, "destination_kind": to[0], "destination": to[1]}
     return f"binding from {kind} {source!r} to {to[0]} {to[1]!r}{with_key}", ends | {"key": key}

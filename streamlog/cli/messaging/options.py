@@ -49,7 +49,7 @@ _FLAGS: Final = ("durable", "auto_delete", "internal", "exclusive", "exclusive_t
 
 
 def arguments_of(pairs: list[str] | None, known: Sequence[str] = ()) -> dict[str, Any]:
-    """Parse the values of `--argument`. If any names are `known`, refuse all others."""
+    """Parse the NAME=VALUE pairs of `--argument`. If `known` is not empty, refuse all other names."""
     arguments: dict[str, Any] = {}
     for pair in pairs or ():
         name, equals, text = pair.partition("=")
@@ -96,14 +96,14 @@ def row_of(described: Any) -> dict[str, Any]:
 
 
 def show_all(found: Sequence[Any], output: Output, noun: str, columns: Sequence[str]) -> None:
-    """Print a list. The table has a column of problems only if there are any."""
+    """Print a table or JSON list of entities. The table has a `problems` column only if there are any."""
     problems = ["problems"] * any(getattr(each, "problems", None) for each in found)
     rows = list(map(row_of, found))
     show(rows, output, none=f"there are no {noun}", columns=[*columns, *problems])
 
 
 def total_of(counts: Sequence[int | None], noun: str) -> str:
-    """Put a sum into words. None stands for a count that is not known."""
+    """Format the sum of `counts`, such as "at least 3 messages". None stands for an unknown count."""
     total = sum(each or 0 for each in counts)
     if None not in counts:
         return counted(total, noun)
@@ -113,7 +113,10 @@ def total_of(counts: Sequence[int | None], noun: str) -> str:
 async def proceeds(
     action: str, target: Target, output: Output, *, dry_run: bool, yes: bool
 ) -> bool:
-    """Have a destructive action confirmed. In a dry run, only describe it and return False."""
+    """Ask the user to confirm a destructive action, and return whether to perform it.
+
+    In a dry run, only print the action and return False.
+    """
     if dry_run:
         say(f"would {action}", {"action": action, "dry_run": True}, output)
     else:
@@ -122,7 +125,10 @@ async def proceeds(
 
 
 def say_created(what: str, output: Output, *, created: bool, owners: Sequence[str] = ()) -> None:
-    """Report the result of a declaration. `owners` has the owner before it and the one after it."""
+    """Print whether a declared entity was created or existed already.
+
+    `owners` holds the entity's owner before and after the declaration, to report a change of owner.
+    """
     if not created and len(set(owners)) == 2:
         old, new = (repr(each) if each else "the anonymous user" for each in owners)
         text = f"{what} already exists, and its owner is now {new} instead of {old}"
@@ -134,6 +140,6 @@ def say_created(what: str, output: Output, *, created: bool, owners: Sequence[st
 
 
 def note_unreachable(listing: ClusterListing[Any], noun: str) -> None:
-    """Say which nodes are missing from a list."""
+    """Print a note for each node that did not answer, and whose items are missing from the listing."""
     for node_id in listing.unreachable_node_ids:
         note(f"node {node_id} does not answer, so its {noun} are not listed")

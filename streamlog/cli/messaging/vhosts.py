@@ -77,7 +77,7 @@ async def delete(
 
 
 async def _messages_in(admin: Admin, vhost: VirtualHost) -> str:
-    """Count the ready, unacknowledged and delayed messages, in words."""
+    """Return a phrase that counts a virtual host's ready, unacknowledged and delayed messages."""
     queues = await admin.list_messaging_queues(vhost=vhost.name)
     exchanges = [e for e in await admin.list_exchanges(vhost=vhost.name) if e.name not in BUILT_IN]
     counts = [count for each in queues for count in (each.ready, each.unacknowledged)]

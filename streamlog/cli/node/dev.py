@@ -45,10 +45,13 @@ SLOW_START_S = 5.0
 KAFKA_LOGIN = f"security.protocol=SASL_SSL sasl.mechanism=SCRAM-SHA-256 sasl.username={ADMIN}"
 PORT = 9092
 SECOND_PUBSUB_PORT = 8681
-"""Pub/Sub's usual port is also that of the third node's MQTT on WebSocket."""
+"""The port for Pub/Sub if its usual port is taken by the third node's MQTT listener on WebSocket."""
 WATCH_PAUSE_SECONDS = 0.5
 AS_IN_KAFKA = {"STREAMLOG_AUTO_CREATE_TOPICS": "true"}
-"""Kafka's tutorials rely on topics that are created on first use. Native clients are not affected."""
+"""The node settings that make a development cluster create topics on first use, as Kafka does.
+
+Kafka's tutorials rely on this. Native clients are not affected.
+"""
 
 
 def dev(
@@ -278,7 +281,7 @@ def greeting(cluster: LocalCluster, profile: str | None) -> str:
 
 
 async def watch(cluster: LocalCluster, stop: asyncio.Event, warnings: ClientWarnings) -> None:
-    """Report warnings and nodes that end, until `stop` is set. Raises when no node is left."""
+    """Print the nodes' warnings and exits until `stop` is set. Raises CommandFailed if all nodes exit."""
     watched = list(cluster.addresses)
     while watched and not stop.is_set():
         for node in [node for node in watched if cluster.exit_code(node) is not None]:

@@ -43,9 +43,10 @@ def _advice(name: str) -> str:
 
 
 def first_ports(nodes: int, start: int | None) -> dict[str, int]:
-    """Return the first node's port for each listener, counted from `start` or else as is customary.
+    """Return the first node's port for each listener.
 
-    A listener's port does not depend on which other protocols were chosen.
+    The ports are numbered from `start`. If `start` is None, each protocol gets its standard port. A
+    listener's port does not depend on which other protocols were chosen.
     """
     if start is None:
         return MESSAGING_PORTS

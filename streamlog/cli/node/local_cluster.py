@@ -1,4 +1,4 @@
-"""The former name of `streamlog.tools.local_cluster`, which copies of the released demo import."""
+"""An alias of `streamlog.tools.local_cluster`, kept because the released demo imports this name."""
 
 from streamlog.tools.local_cluster import LocalCluster, forget_client_variables, free_ports, serves
 

@@ -25,13 +25,16 @@ LOG_FORMATS = ("text", "json")
 LOG_LEVELS = ("debug", "info", "warning", "error")
 DATA_DIRECTORY = Path("streamlog-data")
 STOP_AFTER_FAILURE_S = 30.0
-"""How long a failed node may take to stop. Its stop may wait for the very task that failed."""
+"""How long a failed node may take to stop before the process exits at once.
+
+Without this limit, the shutdown could wait forever for the task that failed.
+"""
 
 _LOG = logging.getLogger(__name__)
 
 
 def register(application: typer.Typer) -> None:
-    """Add the command; its options are the settings of a node."""
+    """Add the `server` command, which has an option for each setting of a node."""
     application.command(
         "server",
         context_settings={"allow_extra_args": True},  # `server` explains them in its error.

@@ -1,4 +1,4 @@
-"""The `streamlog cluster controllers` command, which sets who votes on the metadata."""
+"""The `streamlog cluster controllers` command, which chooses the voters of the metadata Raft group."""
 
 from __future__ import annotations
 

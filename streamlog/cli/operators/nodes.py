@@ -201,6 +201,7 @@ async def _described(admin: Admin, nodes: Selection) -> list[NodeDescription]:
 
 
 async def _any_leadership(admin: Admin, nodes: Selection) -> str | None:
+    """Describe the leadership that one of the nodes has yet to hand over, or return None."""
     for node_id in nodes.node_ids:
         if remaining := await _remaining_leadership(admin, node_id):
             return remaining
@@ -208,7 +209,10 @@ async def _any_leadership(admin: Admin, nodes: Selection) -> str | None:
 
 
 async def _remaining_leadership(admin: Admin, node_id: int) -> str | None:
-    """Describe what the node still leads although an active node could, or return None."""
+    """Describe the partitions and metadata that the node still leads, or return None if there are none.
+
+    A Raft group counts only if an active node could take over its leadership.
+    """
     from streamlog.client import NodeCondition
 
     cluster = await admin.describe_cluster()
@@ -243,7 +247,10 @@ async def _remaining_leadership(admin: Admin, node_id: int) -> str | None:
 async def _return_to_service(
     admin: Admin, nodes: Selection, ends: str, dry_run: bool, output: Output
 ) -> None:
-    """End the condition `ends`. Raises CommandFailed if the node is in a different condition."""
+    """End the nodes' drain or maintenance, whichever `ends` names, and print the result.
+
+    Raises CommandFailed if the nodes are in the other condition.
+    """
     with advised():
         await admin.return_to_service(nodes.first, validate_only=True)
         conditions = [str(each.condition) for each in await _described(admin, nodes)]
@@ -305,7 +312,7 @@ async def remove(
 
 
 def _about_siblings(cluster: ClusterDescription, node_id: int) -> str:
-    """Return a warning if the node's directory may contain those of its host's other nodes."""
+    """Return a warning if the node's data directory may contain the data of other nodes on its host."""
     node = node_of(cluster, node_id)
     if node is None or not node.host or sum(each.host == node.host for each in cluster.nodes) == 1:
         return ""

@@ -198,7 +198,7 @@ async def _confirm_by_name(name: str) -> None:
 
 
 def _refuse_worse(survivors: Survivors, passed_over: Collection[int]) -> None:
-    """Raise CommandFailed if a replica may be better than the chosen one and is not passed over."""
+    """Raise CommandFailed if another replica may be better, unless `--pass-over` names its node."""
     against = survivors.objections(passed_over)
     if not against:
         return
@@ -219,7 +219,7 @@ def _refuse_worse(survivors: Survivors, passed_over: Collection[int]) -> None:
 
 
 def _lines(what: str, recovery: Recovery, survivors: Survivors) -> list[str]:
-    """Describe what a recovery keeps and loses, and the other replicas."""
+    """Return the lines that say which offsets a recovery keeps and loses, and which replicas remain."""
     survivor = recovery.survivor
     verb = "goes" if recovery.forced else "would go"
     end, committed = recovery.end_offset, recovery.committed_end_offset

@@ -59,12 +59,12 @@ def size_of(replicas: Iterable[ReplicaDescription]) -> int | None:
 
 @dataclass(frozen=True, slots=True)
 class Totals:
-    """Sums over all topics."""
+    """The record count, size and replication state of all topics together."""
 
     records_at_most: int
     """The number of committed offsets outside internal topics."""
     is_exact: bool
-    """Whether that is the number of records, and not only an upper bound."""
+    """Whether `records_at_most` is the exact number of records, and not only an upper bound."""
     size_bytes: int
     """The size of all replicas on all nodes."""
     under_replicated: int
@@ -78,7 +78,7 @@ class Totals:
 
 
 def totals_of(topics: Iterable[TopicListing], replicas: Sequence[ReplicaDescription]) -> Totals:
-    """Sum up the nodes' reports. A partition that no node reports is under-replicated."""
+    """Sum the replicas' descriptions. A partition that no node reports counts as under-replicated."""
     stored = by_partition(replicas)
     records, is_exact = 0, True
     for (topic, _), each in stored.items():

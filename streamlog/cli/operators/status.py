@@ -31,7 +31,7 @@ FAILING_CHECKS: Final = (
     "replicas_lost",
     "clock_wrong",
 )
-"""The checks whose findings cause exit code 1. Scripts rely on this list, so it does not grow."""
+"""The doctor's checks whose findings cause exit code 1. Scripts rely on this list, so do not add any."""
 SECURITY_CHECKS: Final = ("certificate_expired", "certificate_expiring", "cluster_open")
 """The checks whose findings go to standard error."""
 

@@ -21,16 +21,18 @@ if TYPE_CHECKING:
 
 POLL_S: Final = 0.5
 FIRST_POLL_S: Final = 0.02
-"""The base of the poll interval. It starts short so that quick changes are seen at once, and
-doubles.
+"""The starting value of the poll interval, which doubles before each pause.
+
+It is short, so that a quick change is seen at once.
 """
 UNANSWERED_S: Final = 60.0
 """A wait fails after this long without an answer. A leader election takes less time."""
 WAIT_DENIED_ADVICE: Final = (
     "the change was made, but waiting for it needs that permission; see --no-wait"
 )
-"""The advice when waiting is not permitted. This is an error because scripts stop nodes after a
-successful wait.
+"""The advice for a user who may make a change, but lacks the permission to wait for it.
+
+The command then fails, because scripts stop a node after a successful wait.
 """
 
 Look = Callable[[], Awaitable[str | None]]
@@ -71,9 +73,10 @@ async def wait_until(look: Look, *, timeout_s: float | None, afterwards: str) ->
 
 @contextmanager
 def advised(**advice: str) -> Iterator[None]:
-    """Turn a ClientError into CommandFailed with the advice that is given for its reason.
+    """Convert a ClientError in the block into CommandFailed, adding the advice for its error reason.
 
-    An indefinite error gets the advice to run the command again.
+    Each keyword argument is an error reason. An error whose outcome is unknown gets the advice to run
+    the command again. Other errors are raised unchanged.
     """
     from streamlog.client import ClientError
 

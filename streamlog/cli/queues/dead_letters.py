@@ -248,6 +248,11 @@ async def _resolve(
     yes: bool,
     dry_run: bool,
 ) -> None:
+    """Redrive or purge dead letters, after a preview and a confirmation unless `yes` is set.
+
+    `act` performs or validates the operation, and returns the number of dead letters. `first` returns
+    a table of the oldest ones.
+    """
     previews = dry_run or not yes
     count = await act(limit=limit, validate_only=previews)
     if previews and count:

@@ -105,7 +105,10 @@ async def describe(admin: Admin, queue: QueueName, output: OutputOption = Output
 async def _dead_letters_waiting(
     admin: Admin, queue: QueueDescription
 ) -> tuple[int | None, SqsDeadLetterQueue | None]:
-    """Return how many dead letters wait, if that is known soon, and the SQS queue that holds them."""
+    """Return the number of waiting dead letters, and the SQS queue that holds them, if any.
+
+    The number is None if counting fails or times out.
+    """
     from streamlog.client import ClientError
     from streamlog.client.queues.sqs_dead_letters import sqs_dead_letter_queue
 
@@ -194,7 +197,10 @@ def definition_text(content: dict[str, Any]) -> str:
 
 
 def _row(queue: QueueDescription, output: Output) -> dict[str, Any]:
-    """Return the queue's state and counts. A table marks upper bounds, and JSON has a field."""
+    """Return the queue's state and counts.
+
+    Upper bounds are marked with `<=` in a table, and with `backlog_is_upper_bound` in JSON.
+    """
     state = "PAUSED" if queue.paused else "DEGRADED" if queue.problems else "RUNNING"
     row = {"queue": queue.name, "state": state, **{name: getattr(queue, name) for name in _COUNTS}}
     if output is Output.JSON:

@@ -108,6 +108,7 @@ def receive(
 async def _take(
     source: Queue, count: int, timeout_s: int, printer: Printer, decoding: Decoding, then: Then
 ) -> int:
+    """Receive one batch of messages, print and settle them, and return how many there were."""
     count = min(count, RECEIVE_MESSAGES_MAX)
     messages: list[Any] = await source.receive(count, timeout_ms=timeout_s * 1_000)
     try:

@@ -143,7 +143,7 @@ def _seconds(time_limit: str | None) -> float | None:
 
 
 def _say(text: str) -> None:
-    """Print a status line. A terminal that was closed must not end the running handlers."""
+    """Print a status line. Write errors are ignored, so that a closed terminal stops no handler."""
     try:
         echo(text, err=True)
     except OSError:

@@ -213,7 +213,7 @@ def consume(
 
 def _printer_of(output: Form, template: str | None, decoding: Decoding) -> Printer:
     """Return the printer that the options select. Raises CommandFailed."""
-    if template == "json" and output is not Form.RAW:  # It is how `produce` names this form.
+    if template == "json" and output is not Form.RAW:  # `produce` spells it `-f json`.
         output, template = Form.JSON, None
     if template is not None and output is not Form.TEXT:
         raise CommandFailed(f"--format works with -o text, not with -o {output}", EXIT_USAGE)

@@ -36,16 +36,22 @@ NoDecode = Annotated[
 
 
 class Decoding:
-    """The decoding for one command. Call `load` before each batch is formatted."""
+    """Decodes schema-encoded keys and values for one command's output.
+
+    Call `load` before each batch is formatted.
+    """
 
     def __init__(self, new_admin: Callable[[], Admin] | None = None) -> None:
-        """Without `new_admin`, nothing is decoded. Leaving the context closes the admin."""
+        """Create a decoder. If `new_admin` is None, nothing is decoded.
+
+        `new_admin` creates the `Admin` that fetches schemas. Leaving the `async with` block closes it.
+        """
         self._new_admin = new_admin
         self._admin: Admin | None = None
         self._decoder: LenientDecoder | None = None
         self._noted: set[int] = set()
         self.parts = ["key", "value"]
-        """The parts of a record that the output shows decoded."""
+        """Which of "key" and "value" the output shows decoded."""
 
     async def __aenter__(self) -> Self:
         return self
@@ -71,7 +77,10 @@ class Decoding:
         await self._decoder.load(found)
 
     def text(self, data: bytes | None) -> bytes | None:
-        """Return the fields as JSON, a single string as it is, or else the stored bytes."""
+        """Return a key or value as text: a decoded string as it is, and other decoded values as JSON.
+
+        Data that cannot be decoded is returned unchanged.
+        """
         if self._decoder is None or (decoded := self._decoded(data)) is None:
             return data
         if isinstance(decoded.value, str):
@@ -95,10 +104,11 @@ class Decoding:
         }
 
     def _decoded(self, data: bytes | None) -> Decoded | None:
+        """Decode a key or value, or return None. A problem is reported once per schema id."""
         found: Any = self._decoder and self._decoder.decode(data)
         if not hasattr(found, "problem"):
             return found  # type: ignore[no-any-return]
-        # An unknown id usually means a binary value, which is no news to a script.
+        # An unknown id usually means a binary value, so only a terminal gets a note about it.
         is_news = found.schema_id not in self._noted and (
             not found.is_unknown or sys.stderr.isatty()
         )
@@ -109,5 +119,5 @@ class Decoding:
 
 
 def json_bytes(content: Any) -> bytes:
-    """Return one line of JSON. Half a surrogate pair, which a JSON payload may hold, is escaped."""
+    """Encode `content` as one line of JSON. Lone surrogates, which JSON may hold, are escaped."""
     return json.dumps(content, ensure_ascii=False).encode(errors="backslashreplace")

@@ -1,4 +1,4 @@
-"""The options of `produce` that say how its input is read, and the reader that they choose."""
+"""The options that tell `streamlog produce` how to read its input, and the reader that they select."""
 
 from __future__ import annotations
 
@@ -88,7 +88,7 @@ ColumnTypes = Annotated[
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class InputOptions:
-    """The values of the options of `produce` that have the same names. None means not given."""
+    """The input options of `streamlog produce`, one field per option. None means not given."""
 
     template: str | None = None
     """The value of `--format`."""
@@ -108,7 +108,7 @@ class InputOptions:
     decimal_mark: str | None = None
     column_type: Sequence[str] | None = None
     encoded: Sequence[str] = ()
-    """Which of "key" and "value" are encoded by the schema of a subject."""
+    """The record parts, "key" and "value", that are to be encoded with a registered schema."""
 
     @property
     def is_table(self) -> bool:
@@ -130,12 +130,12 @@ class InputOptions:
     def reader(
         self, source: int, file: Path | None, note: Callable[[str], None]
     ) -> tuple[Input, Parser]:
-        """Return what splits the input, and what makes a record of each item.
+        """Return a splitter that cuts the input into items, and a parser that makes each item a record.
 
         Args:
-            source: The descriptor of the input.
+            source: The file descriptor of the input.
             file: The name of the input, if it has one.
-            note: Called with what the user should know.
+            note: Called with each remark for the user.
 
         Raises:
             CommandFailed: An option is wrong, or options contradict each other.
@@ -176,7 +176,7 @@ class InputOptions:
         return splitter, parse
 
     def _given(self, *names: str) -> list[str]:
-        """Return the flags of those of the named options that were given."""
+        """Return the command-line flag of each of the named options that the user gave."""
         return [
             "--format" if name == "template" else f"--{name.replace('_', '-')}"
             for name in names

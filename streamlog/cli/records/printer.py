@@ -194,7 +194,7 @@ class _Header(NamedTuple):
 
 
 class StandardOutput:
-    """This is the `Sink` that prints records on standard output."""
+    """A `Sink` that prints records on standard output."""
 
     def __init__(self, printer: Printer, decoding: Decoding = _AS_STORED) -> None:
         self._printer, self._decoding = printer, decoding
@@ -208,7 +208,7 @@ class StandardOutput:
         sys.stdout.buffer.write(b"".join(map(self._printer, records)))
 
     def flush(self) -> None:
-        """Write the buffer out."""
+        """Flush the buffered records to standard output."""
         sys.stdout.buffer.flush()
 
     def is_closed(self) -> bool:

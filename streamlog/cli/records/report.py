@@ -14,7 +14,7 @@ if TYPE_CHECKING:
 
 
 class ProduceReport:
-    """A report prints each acknowledgement, or a JSON summary, if the user asked for it."""
+    """Prints the results of `streamlog produce`: one line per record, or a JSON summary at the end."""
 
     def __init__(self, topic: str, output: Output, *, each: bool) -> None:
         self._topic, self._output, self._each = topic, output, each
@@ -26,7 +26,10 @@ class ProduceReport:
         self._reader_gone = False
 
     def add(self, number: int, metadata: RecordMetadata | None, error: ClientError | None) -> None:
-        """Take the result of the record of a line. Its offset is -1 if it is no longer known."""
+        """Count the acknowledgement or error of input record `number`, and print it if `--report` is set.
+
+        The offset in `metadata` is -1 if it is no longer known.
+        """
         if metadata is None:
             self._failed += 1
         else:

@@ -55,7 +55,10 @@ KeyMessage = Annotated[
 
 @dataclass(frozen=True, slots=True)
 class SchemaChoice:
-    """The options for the keys or for the values. Creating it raises CommandFailed."""
+    """The subject, version and Protobuf message that select the schema for keys or for values.
+
+    Creating one raises CommandFailed if a version or a message is given without a subject.
+    """
 
     part: str
     """Either "key" or "value"."""
@@ -83,7 +86,7 @@ class SchemaChoice:
                 raise CommandFailed(f"--{self.part}-message: {error}", EXIT_USAGE) from None
 
     async def encoded(self, target: Target, argument: str) -> bytes:
-        """Return the bytes for a command's argument. Raises ClientError or CommandFailed."""
+        """Encode a command-line argument with the schema, if any. Raises ClientError or CommandFailed."""
         data = os.fsencode(argument)
         if (serializer := await self.serializer(target)) is None:
             return data

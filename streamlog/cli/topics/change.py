@@ -41,7 +41,7 @@ NO_RETENTION = (
     " To apply them too, set it to compact,delete."
 )
 _KAFKAS_UNLIMITED = str(2**63 - 1)
-"""Kafka's tools print this for a setting without a limit, and people copy it from there."""
+"""The value that Kafka's tools print for a setting without a limit. Users copy it from there."""
 
 if TYPE_CHECKING:
     from streamlog.client import Admin
@@ -331,7 +331,7 @@ async def policy_of(admin: Admin, topic: str) -> str:
 
 
 async def _confirm_retention(topic: str, overrides: Mapping[str, str], *, yes: bool) -> None:
-    """Warn and ask if retention applies to a topic with these overrides that was only compacted."""
+    """Ask for confirmation if the new `overrides` would let retention delete from a compacted topic."""
     config = TopicConfig.from_stored(overrides)
     limits = [
         f"{key} = {readable(TOPIC_SETTINGS, key, config.value_text(key))}"
@@ -345,8 +345,10 @@ async def _confirm_retention(topic: str, overrides: Mapping[str, str], *, yes: b
 
 
 def _note_odd_retention(settings: Mapping[str, str], overrides: Mapping[str, str]) -> None:
-    """Point out a new retention that does not apply to a topic with these `overrides`, or that is so
-    small that its unit was probably forgotten.
+    """Print a note if a new retention setting is probably a mistake.
+
+    It is a mistake if it has no effect on a topic with these `overrides`, or if it is so small that
+    its unit was probably forgotten.
     """
     if overrides.get(POLICY) == "compact":
         if any(key.startswith("retention.") for key in settings):

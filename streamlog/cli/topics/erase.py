@@ -44,7 +44,7 @@ if TYPE_CHECKING:
 
 POLL_S: Final = 0.5
 _STUCK: Final = frozenset({"away", "blocked"})
-"""The states of a node that do not pass without an operator."""
+"""The node states in an erasure report that last until an operator intervenes."""
 _AGAIN: Final = (
     "some partitions may have the order, and it is safe to run the command again with"
     " --allow-unmatched"
@@ -196,7 +196,7 @@ async def check_erasure(
 
 
 async def _check_erasable(admin: Admin, topic: str) -> None:
-    """Report what the nodes would refuse, before the user is asked. Raises CommandFailed."""
+    """Raise CommandFailed if the nodes would refuse the erasure, so that it fails before the prompt."""
     from streamlog.client import PermissionDenied
 
     if is_internal(topic):
@@ -240,7 +240,7 @@ async def _count(
 def _note_doubts(
     keys: Mapping[bytes, Place], guesses: Mapping[bytes, set[bytes]], found: Counter[bytes] | None
 ) -> None:
-    """Point out keys that seem to have picked up characters from a spreadsheet or an editor."""
+    """Print notes on keys that seem to have stray characters from a spreadsheet, or to lack quotes."""
     extras = "quotes, surrounding spaces, invisible characters or further columns"
     if found is None:
         note(NOT_COUNTED)
@@ -290,7 +290,7 @@ async def _follow(
 
 
 def _is_advancing(report: ErasureReport) -> bool:
-    """Return whether a node that answers has work left that it can do by itself."""
+    """Return whether a reachable node still has erasure work that it can finish without an operator."""
     stuck = {node.node_id for node in report.nodes if node.state in _STUCK}
     leaderless = _without_majority(report)
     replicas = [each for each in report.replicas if each.node_id not in stuck]

@@ -73,9 +73,9 @@ def places_text(places: Iterable[Place]) -> str:
 
 
 def tidied(key: bytes) -> set[bytes]:
-    """Return the other keys that may have been meant, if a spreadsheet or an editor wrote this one.
+    """Return the keys that the user may have meant, if a spreadsheet or an editor altered this one.
 
-    They are only for hints. An erasure cannot be undone, so it never acts on a guess.
+    They are used only in hints. An erasure cannot be undone, so it never acts on a guess.
     """
     text = "".join(
         c for c in key.decode(errors="surrogateescape") if unicodedata.category(c) != "Cf"
@@ -87,7 +87,7 @@ def tidied(key: bytes) -> set[bytes]:
 
 
 def quoted(key: bytes) -> bytes:
-    """Return the key as programs that write JSON store it, such as Kafka Connect."""
+    """Return the key in double quotes, as Kafka Connect and other writers of JSON keys store it."""
     return b'"%s"' % key
 
 

@@ -1,4 +1,4 @@
-"""Words the report of an erasure for an auditor, who need not know how streamlog works."""
+"""Formats the report of an erasure for an auditor, who need not know how streamlog works."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ _NODES: Final = (
 
 
 def report_text(report: ErasureReport, unmatched: str) -> str:
-    """Return the report. `unmatched` names the places of the keys without records, if known."""
+    """Return the text of the report. `unmatched` says where the keys without records were given."""
     outcome = "COMPLETE" if report.complete else f"NOT COMPLETE ({'; '.join(remaining(report))})"
     if report.records_found is None:
         outcome += ", records not counted"
@@ -93,10 +93,10 @@ def check_line(topic: str, receipt: str) -> str:
 
 
 def last_records_text(topic: str, partitions: Sequence[int] | None) -> str:
-    """Warn that these partitions will end in a hole. None means that they are not known.
+    """Return a warning that the erasure removes the last record of these partitions.
 
-    The example suits both programs: Faust decodes each key as JSON, and Quix Streams refuses a
-    record without that header.
+    `partitions` is None if they are not known. The example command in the warning suits both programs
+    that it names: Faust decodes each key as JSON, and Quix Streams refuses a record without the header.
     """
     if partitions is None:
         what, where = "may remove the last record of a partition", "each partition"

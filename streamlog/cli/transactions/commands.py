@@ -127,7 +127,7 @@ async def abort(
 
 
 def _steps(result: TransactionAbort, *, done: bool) -> list[str]:
-    """Return a clause for each thing that the abort does, or has done."""
+    """Return one phrase for each action of an abort, in the past tense if `done` is set."""
     before, steps = result.before, []
     name, aborts = before.transaction.transactional_id, "aborted" if done else "abort"
     if result.aborted:

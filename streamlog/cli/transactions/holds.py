@@ -1,7 +1,7 @@
-"""Finds the transactions that hold up a topic, a queue or a consumer group, for their descriptions.
+"""Finds the open transactions that block the readers of a topic, a queue or a consumer group.
 
-The lookup only adds to a description, so it never fails and takes little time. Without the
-permission, on an older cluster, or while a coordinator is down, it finds nothing.
+The `describe` commands show them as extra information, so the lookup never fails and has a short
+timeout. Without the permission, on an older cluster, or while a coordinator is down, it finds nothing.
 """
 
 from __future__ import annotations
@@ -22,23 +22,23 @@ if TYPE_CHECKING:
 
 LOOKUP_TIMEOUT_S: Final = 1.0
 DESCRIBED_MAX: Final = 16
-"""The most transactions that are looked at. Each costs a search of the cluster."""
+"""The most transactions that one lookup describes. Each description searches the whole cluster."""
 
 
 @dataclass(frozen=True, slots=True)
 class Hold:
-    """A transaction, with what it holds up of the described topic, queue or consumer group."""
+    """An open transaction that blocks the readers of the described topic, queue or consumer group."""
 
     transactional_id: str
     state: str
     open_ms: int
     partitions: list[str]
-    """The partitions whose records it holds back, as in "orders/0"."""
+    """The partitions in which the transaction blocks committed readers, as in "orders/0"."""
     has_staged_offsets: bool
 
     @property
     def line(self) -> str:
-        """The line that reports it in a description."""
+        """The line that reports this transaction in the output of a `describe` command."""
         effects = []
         if self.partitions:
             effects.append(f"holds back records of {first_of(self.partitions)}")
@@ -59,10 +59,10 @@ def holds_field(holds: Iterable[Hold]) -> dict[str, Any]:
 async def find_holds(
     admin: Admin, reads: Callable[[str, int], bool], group: str | None = None
 ) -> list[Hold]:
-    """Return the lost and the long transactions that hold something up, oldest first.
+    """Return the lost and the long-running transactions that block readers, oldest first.
 
     Args:
-        admin: The cluster.
+        admin: The connection to the cluster.
         reads: Whether a partition, given by its topic and its number, is of interest.
         group: The consumer group whose staged offsets are of interest.
     """
@@ -92,7 +92,7 @@ async def find_holds(
 
 
 async def _members_of(admin: Admin, listed: TransactionListing) -> list[TransactionMember]:
-    """Return where a listed transaction is still open. Raises ClientError."""
+    """Return the partitions and groups where a transaction is still open. Raises ClientError."""
     now = await admin.describe_transaction(listed.transactional_id)
     is_lost = listed.state == "lost"
     if not is_lost and now.transaction.serial != listed.serial:

@@ -17,11 +17,14 @@ OUTCOMES: Final = (
     *(deaths.REJECTED, deaths.EXPIRED, deaths.TOO_LONG, deaths.DELIVERY_LIMIT),
     *("dropped", "skipped"),
 )
-"""All are reported from the start, because Prometheus sees no increase in a series' first value."""
+"""The values of the label `outcome` of `streamlog_messaging_messages_total`.
+
+All are reported from the start, because Prometheus sees no increase in a series' first value.
+"""
 
 
 def sample_messaging(samples: Samples, messaging: Messaging) -> None:
-    """Sample a fixed number of series, however many connections and queues there are."""
+    """Sample the messaging metrics. The number of series does not grow with connections or queues."""
     core, sessions = messaging.core, messaging.sessions.values()
     hosts = core.hosts
     stuck = [name for name, each in hosts.running.items() if each.backlog and each.backlog.problem]
@@ -66,7 +69,7 @@ def _sample_hubs(samples: Samples, hubs: list[Hub], now_ms: float) -> None:
 
 
 def sample_stored_queue(samples: Samples, messaging: Messaging, name: str) -> None:
-    """Mark a native queue whose messages are meant to wait until they expire."""
+    """Report a queue that only delays messages: it has a TTL, dead-lettering and no consumers."""
     host = messaging.core.hosts.running.get(name)
     if host is not None and not host.consumers.all:
         options = queue_options(host.queue.arguments)

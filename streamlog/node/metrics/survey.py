@@ -54,23 +54,23 @@ class Survey:
     """
 
     led: int = 0
-    """Led by this node, which may serve them."""
+    """The number of replicas that this node leads and may serve."""
     followed: int = 0
-    """Led by another node that is alive."""
+    """The number of replicas whose leader is another live node."""
     without_leader: int = 0
-    """No live leader is known, or the one here is not established yet."""
+    """The number of replicas with no known live leader, or whose leadership is not established yet."""
     failed: int = 0
-    """Stopped because of a damaged log or a bug."""
+    """The number of replicas that have stopped because of a damaged log or a bug."""
     installing: int = 0
-    """Waiting for a snapshot install of the leader's log."""
+    """The number of followers that are waiting for a snapshot install of the leader's log."""
     behind: int = 0
-    """More than LAG_MAX offsets behind the leader's reported commit offset."""
+    """The number of followers that are more than LAG_MAX offsets behind the leader's commit offset."""
     unheard: int = 0
-    """Still waiting for the leader to report its commit offset."""
+    """The number of followers whose leader has not reported its commit offset yet."""
     under_replicated: int = 0
-    """Led by this node, with another replica that is down, blank, or more than LAG_MAX behind."""
+    """The number of partitions led here with a replica that is down, blank, or over LAG_MAX behind."""
     missing: int = 0
-    """Placed on this node and not created yet."""
+    """The number of replicas that are assigned to this node but have not been created yet."""
     own_lag: dict[PartitionKey, int] = field(default_factory=dict)
     """The lag of each replica on this node that is behind."""
     lag_by_node: dict[NodeId, int] = field(default_factory=dict)
@@ -80,11 +80,11 @@ class Survey:
     use_by_topic: dict[int, Use] = field(default_factory=dict)
     metadata_use: Use = field(default_factory=Use)
     cleaning_by_topic: dict[int, list[CleaningStatus]] = field(default_factory=dict)
-    """The cleaning of each replica, for the topics that are cleaned."""
+    """The cleaner's status for each replica, by topic id, for the topics that are cleaned."""
     tiers_by_topic: dict[int, list[tuple[TierStatus, bool]]] = field(default_factory=dict)
-    """The tier of each tiered replica, and whether that replica leads."""
+    """The tier status of each tiered replica and whether that replica leads, by topic id."""
     transactions_by_topic: dict[int, list[TransactionStatus]] = field(default_factory=dict)
-    """The transactions of each partition that this node leads, if it has ever had any."""
+    """The transaction status of each partition led here that has had transactions, by topic id."""
 
     @property
     def replicas(self) -> int:

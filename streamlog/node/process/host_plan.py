@@ -20,7 +20,10 @@ from streamlog.model.settings.node import NODE_SETTINGS, NodeConfig
 from streamlog.model.settings.setting import field_of, refusal
 
 CORES_PER_PROCESS: Final = 2
-"""A node's event loop uses one core. Its threads and the kernel's work need part of another."""
+"""How many cores `processes = auto` allots to each node.
+
+A node's event loop uses one core. Its threads and the kernel's work need part of another.
+"""
 BUDGETS: Final = (
     "node.inflight.bytes",
     "fetch.buffer.bytes",
@@ -35,9 +38,9 @@ BUDGETS: Final = (
 )
 """The settings that apply to the whole host, and of which each node gets an equal share."""
 SMALLEST_SHARE: Final = 8
-"""Sharing never takes a node below its default divided by this number."""
+"""A node's share of a host budget is never cut below the setting's default divided by this number."""
 EXIT_REMOVED: Final = 4
-"""With this exit code, a node tells its supervisor that the cluster has removed it."""
+"""The exit code with which a node notifies its supervisor that the cluster has removed it."""
 _IDENTITY: Final = "node.identity"
 
 
@@ -97,7 +100,10 @@ def has_run(directory: Path) -> bool:
 
 
 def _has_data(directory: Path) -> bool:
-    """Return whether a directory has more than a node leaves that the cluster has refused."""
+    """Return whether a data directory holds more than the identity and lock files.
+
+    A node that the cluster has refused leaves only those two files.
+    """
     return has_run(directory) and any(
         p.name not in (_IDENTITY, "lock") for p in directory.iterdir()
     )
@@ -141,7 +147,7 @@ def _share(host: NodeConfig, key: str, count: int) -> int:
 
 
 def _check_ports(host: NodeConfig, count: int) -> None:
-    """Refuse a step with which two nodes would bind or advertise one port, or an impossible one."""
+    """Refuse a `process.port.step` that gives two nodes the same port, or a port above the maximum."""
     bound = [each.bind for each in host.client_listeners]
     bound += [host.operations_bind or ":0", f":{host.peer_port}"]
     step = host.process_port_step
@@ -161,6 +167,7 @@ def _check_ports(host: NodeConfig, count: int) -> None:
 
 
 def _additional(first: NodeConfig, index: int, node_id: int) -> NodeConfig:
+    """Return the settings of the host's node `index`, with its own id, ports and files."""
     shift = index * first.process_port_step
 
     def shifted(address: str) -> str:

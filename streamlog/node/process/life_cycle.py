@@ -84,7 +84,7 @@ async def serve(
         try:
             await _serve(config, data_directory, stop, reread, connections_max, on_failure)
         except DirectoryOutdated:
-            continue  # The next start knows it, and has the replicas replaced.
+            continue  # The next start knows that the data is outdated, and has its replicas replaced.
         return
 
 
@@ -106,7 +106,7 @@ async def _serve(
             connections_max=connections_max,
         )
         certificates = network.certificates
-        # Nonces and keys are drawn from it, too.
+        # The randomness must be secure, because nonces and keys are drawn from it too.
         ports = Ports(RealClock(), disk, network, random.SystemRandom(), ThreadWorker())
         async with access_ports(config) as access:
             node = build_node(config, ports, access, object_store)
@@ -146,14 +146,17 @@ async def _serve(
 
 
 def _check_audit_file(path: str, data_directory: Path) -> None:
-    """Refuse an audit file in the data directory, where it would make a new one look used."""
+    """Refuse an audit file inside the data directory, because a new directory would then look used."""
     if path and Path(path).resolve().is_relative_to(data_directory.resolve()):
         why = f"is inside the data directory {data_directory}; choose a path outside it"
         raise unusable("audit.file", path, why)
 
 
 def _object_store(location: str, data_directory: Path) -> ObjectStore | None:
-    """Open the store of tiered topics without contacting it, so that a node starts while it is away."""
+    """Open the object store of tiered topics, or return None if there is none.
+
+    The store is not contacted, so that a node can start while the store is unavailable.
+    """
     if not location:
         return None
     key = "remote.storage.location"
@@ -247,7 +250,7 @@ async def _watch_connections(
     while True:
         began_s, connections = loop.time(), node.counters.connections
         if ports := [port_of(address) for address in node.addresses.values()]:
-            with suppress(OSError):  # no descriptor is left to look with
+            with suppress(OSError):  # The count needs a descriptor, and none may be left.
                 connections = await asyncio.to_thread(open_connections, ports)
         watch.look(
             connections, disk.descriptor_waits, network.unreachable_port, network.pool.fullest()

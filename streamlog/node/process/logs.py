@@ -160,6 +160,6 @@ class Logs:
                 "log_events_dropped", extra={"dropped": self._handler.dropped}
             )
         root.removeHandler(self._handler)
-        # An output that does not move at all keeps what waits; the process ends without it.
+        # If the output is blocked, the process ends without writing the queued events.
         with suppress(queue.Full):
             self._listener.stop()

@@ -64,10 +64,10 @@ OTHER_VARIABLES: Final = frozenset(
 
 
 class Origin(NamedTuple):
-    """An origin is the place where a setting's value was written."""
+    """Where a setting's value came from: an option, an environment variable, a file or the default."""
 
     kind: str
-    """flag, environment, file or default."""
+    """One of "flag", "environment", "file" and "default"."""
     name: str = ""
     """The option, the variable or the path; empty for a default."""
 
@@ -124,7 +124,7 @@ def resolve(
         raise CommandFailed(_told(error, origins), EXIT_USAGE) from error
     settings: dict[str, ResolvedSetting] = {}
     for key, setting in NODE_SETTINGS.items():
-        # What was left out may follow from others: advertised is bind.
+        # An omitted setting may be derived from others. For example, `advertised` defaults to `bind`.
         value = setting.format(getattr(config, field_of(key)))
         settings[key] = ResolvedSetting(
             key, value, setting.format(setting.default), origins.get(key, DEFAULT)
@@ -136,7 +136,7 @@ class Findings(NamedTuple):
     """The result of `check_settings`."""
 
     problems: list[str]
-    """Each of these would keep a node from starting."""
+    """The errors that would keep a node from starting."""
     notes: list[str]
     settings_in_file: int
 
@@ -178,7 +178,7 @@ def _setting_problems(texts: Mapping[str, str], origins: Mapping[str, Origin]) -
 
 
 def additional_file_problems(nodes: Sequence[NodeConfig]) -> list[str]:
-    """Return the problems of the files that a host's nodes need besides those of its first node."""
+    """Check the certificates and other files of a host's additional nodes, and return the problems."""
     from streamlog.adapters.tls.certificates import certificate_problems
 
     found = []

@@ -30,7 +30,10 @@ from streamlog.model.command_failure import CommandFailed
 from streamlog.node.process.host_plan import EXIT_REMOVED
 
 RESTART_PAUSE_S: Final = (1.0, 60.0)
-"""The first and the longest pause before a restart. A run of the longer time resets the pause."""
+"""The shortest and the longest pause before a node is restarted.
+
+The pause doubles with each restart, and is reset if the node has run for the longest pause.
+"""
 STOP_MARGIN_S: Final = 45.0
 """How long a node may take to stop after its handover, before it is killed."""
 _CREDENTIALS: Final = struct.Struct("iII")

@@ -103,7 +103,10 @@ class RecoveryRefused(ReplicationError):
 
 
 class OffsetOutOfRange(ReplicationError):
-    """A place lies outside the log. The values are positions, or offsets if `Partition` raised it."""
+    """A requested offset or position lies outside the log.
+
+    The values are log positions, or offsets if `Partition` raised the error.
+    """
 
     def __init__(self, offset: int, start: int, end: int) -> None:
         self.offset, self.start, self.end = offset, start, end

@@ -67,7 +67,7 @@ class GroupObserver(Protocol):
 
 
 class SnapshotSource(Protocol):
-    """The state machine that runs on a group."""
+    """The state machine that runs on a Raft group, which the group can ask for a snapshot."""
 
     def save_snapshot_soon(self, through: Position) -> bool:
         """Schedule a snapshot of the current state, even if one was already saved at this position.
@@ -105,11 +105,11 @@ class ReplicatedGroup(Protocol):
 
     @property
     def start(self) -> Position:
-        """The first position of the group. A committed control entry deleted everything below it,
-        or this replica has replaced it with a snapshot or a history.
+        """The first retained position of the log.
 
-        The start of the stored log follows once that entry is durable here and covered by a
-        checkpoint.
+        A committed control entry deleted everything below it, or this replica has replaced that part with
+        a snapshot or a history. The start of the stored log follows once that entry is durable here and
+        covered by a checkpoint.
         """
         ...
 
@@ -156,7 +156,7 @@ class ReplicatedGroup(Protocol):
         ...
 
     def begin_read_barrier(self) -> Future[Position]:
-        """Do what `read_barrier` does, without a task. The future is shared, so never cancel it."""
+        """Begin a `read_barrier`, and return its future. The future is shared, so never cancel it."""
         ...
 
     async def transfer_leadership(self, to: NodeId) -> None:
@@ -377,5 +377,5 @@ class GroupHost(Protocol):
         ...
 
     def neighbours(self) -> Sequence[NodeId]:
-        """Return the nodes that this node sends heartbeats to. In a small cluster, that is all."""
+        """Return the nodes that this node sends heartbeats to. In a small cluster, that is all nodes."""
         ...

@@ -12,7 +12,7 @@ ValueT = TypeVar("ValueT", bound=Hashable)
 
 
 def interned(value: ValueT) -> ValueT:
-    """Return an equal value that was interned recently, or else this one. It must be immutable."""
+    """Return a recently interned object that equals the immutable `value`, or else `value` itself."""
     return cast(ValueT, _first_seen(value))
 
 

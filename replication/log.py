@@ -156,7 +156,7 @@ class ReplicaLog(Protocol):
         ...
 
     def check_room(self, size_bytes: int) -> None:
-        """Raise DiskFull or Overloaded if appending `size_bytes` of data entries would.
+        """Raise DiskFull or Overloaded if there is no room to append `size_bytes` of data entries.
 
         Call this before the core assigns positions to an entry, because the entry cannot be refused
         afterwards.
@@ -278,7 +278,7 @@ class HistoryCopy(Protocol):
         ...
 
     def skip_to(self, offset: Offset) -> None:
-        """Read no more frames that end at or below this offset."""
+        """Skip the frames that end at or below this offset, because the receiver already has them."""
         ...
 
     def close(self) -> None:

@@ -337,7 +337,7 @@ class ByteStream(Protocol):
 
     call: Call
     buffer: bytearray
-    """The bytes that have arrived. The handler deletes those that it has consumed."""
+    """The bytes that have arrived. The handler deletes the bytes that it has consumed."""
     received_bytes: int
     """The number of bytes that have arrived since the connection began."""
     is_closed: bool
@@ -345,7 +345,7 @@ class ByteStream(Protocol):
     is_paused: bool
     """Whether nothing more is added to `buffer` until `fill` needs it."""
     on_writable: Callable[[], None] | None
-    """Is called when the client has caught up after `write` returned False."""
+    """A callback for when the client has caught up after `write` returned False."""
 
     @property
     def unsent_bytes(self) -> int:
@@ -439,7 +439,7 @@ class Channel(Protocol):
 
 
 class Listener(Protocol):
-    """A bound server."""
+    """A server socket that is bound to an address and accepts calls."""
 
     @property
     def address(self) -> str:

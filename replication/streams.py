@@ -90,7 +90,10 @@ class Outbox(ABC):
         self._idle_stream = stream
 
     def _queued(self, *, at_once: bool = False) -> None:
-        """Have the new contents sent. `at_once` applies only to the first call in an iteration."""
+        """Schedule the sending of newly queued messages.
+
+        `at_once` sends them now, but only for the first call in an iteration of the event loop.
+        """
         if self._idle_stream is None:
             self._filled.notify()
         elif not self._flush_is_due:

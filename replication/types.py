@@ -24,7 +24,7 @@ Term = NewType("Term", int)
 """A Raft term, from 1; 0 stands for "before the first"."""
 
 Position = NewType("Position", int)
-"""A place in a group's log, from 0, as Raft and the storage engine count."""
+"""An index into a Raft log, from 0. Unlike an offset, it always counts control entries too."""
 
 Offset = NewType("Offset", int)
 """The number of a record in its partition, from 0, as clients count."""
@@ -195,11 +195,14 @@ class GroupCreation:
         return position & (1 << self.slot_bits) - 1
 
     def first_position(self, offset: Offset) -> Position:
-        """Return the position at which the entries that take all lower offsets end."""
+        """Return the lowest log position that has this offset, which is where the lower offsets end."""
         return Position(offset << self.slot_bits)
 
     def last_position(self, offset: Offset) -> Position:
-        """Return a position within the entry that takes this offset, whatever precedes that entry."""
+        """Return the highest log position that has this offset.
+
+        It lies within the entry that takes the offset, however many control entries precede that entry.
+        """
         return Position((offset + 1 << self.slot_bits) - 1)
 
     def batch_end(self, base: Position, span: int) -> Position:

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 @dataclass(slots=True)
 class ReplicationCounters:
-    """Sums over all groups of a node."""
+    """Counts elections, lost leaderships and snapshot installs, over all Raft groups of a node."""
 
     elections_started: int = 0
     """Elections started by a timeout or at a group's creation. Transfers are not counted."""

@@ -22,7 +22,7 @@ FEED_SLACK: Final = 1_000
 """The feed is compacted when it has doubled, and has grown by this many further entries."""
 
 DeletedGroups = Callable[[Iterable[GroupId]], list[GroupId]]
-"""Returns those of the given groups that are known to be deleted."""
+"""A function that takes Raft group ids, and returns the ids of the groups known to be deleted."""
 
 
 def decode_feed(data: bytes) -> list[Announcement]:

@@ -70,7 +70,7 @@ class EntrySender:
         self._recent: list[tuple[Position, Position, int]] = []
         self._has_appended = False
         self.is_gathering = False
-        """While this is set, every peer counts as busy."""
+        """While this is set, sends wait for the next loop iteration, so that entries share a message."""
 
     def appended(self, entry: EntryMeta) -> None:
         """Record an entry, or all entries of a proposal as one, at the end of the log."""
@@ -120,7 +120,7 @@ class EntrySender:
             self._await(peer, effect.end)
 
     def send(self, effect: SendEntries) -> None:
-        """Carry out SendEntries. The core asks for no more for this peer until that is done."""
+        """Carry out a SendEntries effect. The core emits no other for this peer until it is done."""
         if effect.to in self._awaited or self.is_gathering:
             self._parked[effect.to] = effect
             asyncio.get_running_loop().call_soon(self._resume, effect, self._group.term)
@@ -322,6 +322,7 @@ class EntrySender:
         return again
 
     def _lose(self, peer: ReplicaId) -> None:
+        """Forget the peer's unanswered messages, and make the core probe the peer again."""
         self._awaited.pop(peer, None)
         self._parked.pop(peer, None)
         self._answering.pop(peer, None)

@@ -21,13 +21,13 @@ from replication.types import NO_TERM, GroupId, ReplicaId, Term
 
 _MASK = (1 << 64) - 1
 _REFUSED_MAX = 4_096
-"""The most refusals in one response. The others are reported as these are resolved."""
+"""The most refused groups in one response. Further ones are reported as earlier ones are resolved."""
 _REMOVED_MAX = 4_096
 """The most removals that are kept for an unresponsive peer. Beyond that, it gets the whole set."""
 
 
 def mix(group_id: GroupId, term: Term) -> int:
-    """Return a 64-bit hash of one set member (splitmix64's finalizer). Sets sum these."""
+    """Return a 64-bit hash of one set member (splitmix64's finalizer). A set's hash is their sum."""
     value = (group_id * 0x9E3779B97F4A7C15 + term * 0xD1B54A32D192ED03) & _MASK
     value = ((value ^ (value >> 30)) * 0xBF58476D1CE4E5B9) & _MASK
     value = ((value ^ (value >> 27)) * 0x94D049BB133111EB) & _MASK
@@ -40,7 +40,7 @@ def hash_of(groups: Iterable[LedGroup]) -> int:
 
 
 class LedSet:
-    """The sender's side of a heartbeat set: the groups that this node leads on one peer.
+    """The sender's side of a heartbeat set: the groups led here that have a replica on one peer.
 
     Invariant: `_hash` is `hash_of` the set. `_version` increases with each change, and is 0 only
     until the first group is added. `refused` is a subset of the set. `_changed` has at most

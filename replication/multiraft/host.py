@@ -417,7 +417,10 @@ class MultiRaft:
         return False
 
     def _flush_if_quiet(self, group_id: GroupId) -> bool:
-        """Let a busy group stay for the next round, because its entries carry the commit position."""
+        """Send an idle group's commit position. Return whether the group stays for the next round.
+
+        A busy group stays, because its entries carry the commit position.
+        """
         group = self._groups.get(group_id)
         return group is not None and (group.sender.has_appended() or self._flush_commit(group_id))
 
@@ -630,7 +633,10 @@ class MultiRaft:
             self._repeat_pre_votes(node_id)
 
     def _repeat_pre_votes(self, node_id: NodeId) -> None:
-        """Ask again at once, because a new group campaigns before its new partners are connected."""
+        """Repeat the pre-votes of new groups with a replica on a node that has just connected.
+
+        A new group campaigns before the streams to its other nodes are up.
+        """
         for group_id in self._directories.get(node_id, ()):
             group = self._groups.get(group_id)
             if group is not None and group.role is Role.PRE_CANDIDATE and not group.term:

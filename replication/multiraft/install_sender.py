@@ -38,7 +38,7 @@ from replication.types import LogPosition, Membership, NodeId, Offset, Position,
 _ANSWER_TIMEOUT_S = 30.0
 """How long the sender waits for each response, including the one that follows the final fsync."""
 _LOG_EVERY_S = 10.0
-"""Failed copies to one node are logged this seldom, because all its groups fail for one reason."""
+"""Failed installs to a node are logged at most this often, as all its groups fail for one reason."""
 
 _LOG = logging.getLogger(__name__)
 

@@ -11,8 +11,8 @@ shares any other group.
 | It has lacked that majority for an election timeout. | all nodes, a few more with each heartbeat |
 
 Two majorities overlap, so any two nodes either share a controller or contact each other directly.
-A node judges its neighbours by their heartbeats, and all other nodes by the reports. Raft's failure
-detection never uses reports.
+A node learns from heartbeats whether its neighbours are live, and from the reports whether all other
+nodes are. Raft's failure detection never uses reports.
 
 docs/adr/0063-heartbeats-in-large-clusters.md lists the rejected alternatives.
 """
@@ -36,7 +36,7 @@ from replication.types import METADATA_GROUP, GroupId, Membership, NodeId
 LINGER_TIMEOUTS: Final = 5
 """For how many election timeouts a node remains a neighbour after it was last needed."""
 CONNECT_TIMEOUTS: Final = 2
-"""For how many election timeouts a new neighbour is still judged by the reports."""
+"""For how many election timeouts a new neighbour's liveness is still taken from the reports."""
 FALLBACK_NEIGHBOURS_PER_BEAT: Final = 4
 """How fast a node without reports adds neighbours.
 
@@ -91,7 +91,7 @@ class Mesh:
         return list(self._added_ms) if self.is_large else self._addresses.nodes()
 
     def is_spare(self, node_id: NodeId) -> bool:
-        """Return whether this node itself could do without a neighbour."""
+        """Return whether this node has no need of its own to keep that node as a neighbour."""
         return self._relies_on_reports and not (
             node_id in self._partners or node_id in self._controllers or node_id in self._configured
         )
@@ -101,7 +101,7 @@ class Mesh:
         return self.is_reporting and node_id not in self._controllers
 
     def live_nodes(self, heard: Iterable[NodeId]) -> frozenset[NodeId]:
-        """Return this node, the nodes that it hears, and the distant nodes that controllers hear."""
+        """Return this node, its live neighbours, and the other nodes that controllers report as live."""
         live = frozenset([self._node_id, *heard])
         if not self.reports.live:
             return live
@@ -144,7 +144,7 @@ class Mesh:
         self.reports.take(node_id, report, self._now_ms)
 
     def beat(self, heard: Sequence[NodeId], *, leads_metadata: bool) -> None:
-        """Choose the neighbours for the next heartbeat. `heard` are the nodes that this one hears.
+        """Choose the neighbours for the next heartbeat. `heard` are the nodes in recent contact.
 
         The leader of the metadata counts as a controller even while it removes itself as a voter.
         """
@@ -178,7 +178,10 @@ class Mesh:
                 del self._needed_ms[node_id], self._added_ms[node_id]
 
     def _widen(self, others: Sequence[NodeId]) -> None:
-        """Add some neighbours. Each node begins after its own id, so no node is called by all."""
+        """Add a few neighbours on the way to a full mesh.
+
+        Each node begins after its own id, so that no node is called by all the others at once.
+        """
         own = bisect(others, self._node_id)
         missing = (each for each in (*others[own:], *others[:own]) if each not in self._added_ms)
         self.keep([*self._added_ms, *islice(missing, FALLBACK_NEIGHBOURS_PER_BEAT)])

@@ -1,4 +1,4 @@
-"""Reports, in which the controllers of a large cluster describe the nodes that others do not hear.
+"""Reports, in which a large cluster's controllers inform nodes about the nodes beyond their neighbours.
 
 A report says which nodes are live, which groups have a new leader, and what the cluster time is.
 It is part of the response to a heartbeat, so it costs no message of its own. Each heartbeat has a
@@ -30,7 +30,7 @@ _NEVER: Final = float("-inf")
 
 
 class ReportWriter:
-    """Writes the reports of a controller."""
+    """Builds the reports on live nodes and leaders that a controller adds to heartbeat responses."""
 
     def __init__(self, boot_id: int, directory: LeaderDirectory) -> None:
         self._boot_id, self._directory = boot_id, directory
@@ -61,7 +61,7 @@ class ReportWriter:
 
 @dataclass(slots=True)
 class _Source:
-    """This holds one controller's latest report and the time at which it arrived."""
+    """One controller's latest report, and the time at which it arrived."""
 
     cursor: ReportCursor
     live: tuple[NodeId, ...] = ()
@@ -69,7 +69,7 @@ class _Source:
 
 
 class ReportReader:
-    """Combines the reports that a node has received."""
+    """Combines the reports on live nodes that a node has received from the controllers."""
 
     def __init__(self) -> None:
         self.live: frozenset[NodeId] = frozenset()

@@ -14,7 +14,7 @@ from replication.types import Membership, Position
 
 
 class Requests:
-    """The futures that the callers of one group wait for.
+    """The futures of a group's pending leadership transfer, membership change and log trims.
 
     Invariant: at most one transfer and one membership change are pending at a time.
     """
@@ -84,14 +84,14 @@ class Requests:
         return future
 
     def established(self) -> None:
-        """Complete the futures of `begin_establishing`."""
+        """Complete the futures that wait for this replica to become an established leader."""
         waiting, self._establishing = self._establishing, []
         for future in waiting:
             if not future.done():
                 future.set_result(None)
 
     def fail_establishing(self, error: Exception) -> None:
-        """Fail the futures of `begin_establishing`, because the replica has stopped."""
+        """Fail the futures that wait for an established leadership, as the replica has stopped."""
         waiting, self._establishing = self._establishing, []
         for future in waiting:
             fail(future, error)

@@ -32,7 +32,7 @@ class _Suspended:
     group: Group
     begin: InstallBegin
     installer: LogInstaller | None
-    """It is None once another attempt has taken it, or its deletion has begun."""
+    """The staged copy, or None once another attempt has taken it or its deletion has begun."""
     task: asyncio.Task[None] | None = None
 
     def is_continued_by(self, group: Group, begin: InstallBegin) -> bool:
@@ -55,7 +55,10 @@ class SuspendedInstalls:
         self._suspended: dict[GroupId, _Suspended] = {}
 
     def add(self, group: Group, begin: InstallBegin, installer: LogInstaller) -> bool:
-        """Keep an installer whose last write has completed. Return False if it is of no use."""
+        """Keep an interrupted install for a later attempt. Return False if it cannot be resumed.
+
+        The installer's last write must have completed.
+        """
         if not installer.history_end or installer.end != begin.start or begin.snapshot_bytes:
             return False
         suspended = _Suspended(group, begin, installer)

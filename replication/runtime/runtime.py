@@ -155,7 +155,7 @@ class StateMachineRuntime(Generic[State, Command, Record]):
 
     @property
     def failure(self) -> StateMachineFailed | None:
-        """Why the machine stopped here, if it did."""
+        """The error that stopped the state machine on this node, or None."""
         return self._applied.failure
 
     def subscribe(self, listener: AppliedListener[State, Record]) -> None:
@@ -306,7 +306,7 @@ class StateMachineRuntime(Generic[State, Command, Record]):
             self._schedule_drain()
 
     def _speculate(self) -> _Speculation[State] | None:
-        """Return the speculative state of this term, or None until invariant 1 allows one."""
+        """Return this term's speculative state, or None until the earlier entries are replayed."""
         term = self._group.term
         if self._speculation is not None and self._speculation.term == term:
             return self._speculation
@@ -322,7 +322,7 @@ class StateMachineRuntime(Generic[State, Command, Record]):
         return self._speculation
 
     def _decide_batch(self, speculation: _Speculation[State]) -> None:
-        """Turn the head of the queue into one entry."""
+        """Decide the first queued commands, and append their records as one log entry."""
         base = self._group.log.end.end
         state, values, size_bytes = speculation.state, list[bytes](), 0
         outcomes: list[_Outcome[Command]] = []

@@ -86,7 +86,7 @@ class _AppendReader:
             await self._handler.append_room()
 
     def _take(self, data: bytes) -> Sequence[pb.AppendEntries] | None:
-        """Handle a message. Return what is left of it if `read` has to wait before it continues."""
+        """Handle one message. Return its unhandled appends if `read` must wait, and otherwise None."""
         if self._session.ended.done():
             return ()
         rest = self._offer(wire.parse(pb.AppendRequest(), data).appends)

@@ -75,7 +75,7 @@ class PeerLink:
         self._control_stream: ClientStream | None = None
         self._append_stream: ClientStream | None = None
         self._prefers_fallback = False
-        """This flips at each failed handshake, so that both addresses are tried in turn."""
+        """Whether to try the fallback address next. Each failed handshake flips this flag."""
         self._stopping = False
         self._poked = asyncio.Event()
 

@@ -52,7 +52,7 @@ class ClusterReport:
 
     cursor: ReportCursor
     live_node_ids: tuple[NodeId, ...]
-    """The controller and the nodes that it hears. It is empty if the receiver knows the list."""
+    """The controller and the nodes it is in contact with. Empty if the receiver knows the list."""
     leaders: bytes
     """The next entries of the feed that `replication.multiraft.directory` defines."""
     time_ms: int
@@ -77,7 +77,7 @@ class Heartbeat:
     changes: tuple[LedGroup, ...] = ()
     """The changes since the version that the receiver last agreed to. Term 0 removes a group."""
     spare: bool = False
-    """Whether the sender could do without the receiver as a neighbour."""
+    """Whether the sender has no need of its own to keep the receiver as a neighbour."""
     cursor: ReportCursor | None = None
 
 
@@ -101,7 +101,7 @@ class HeartbeatAnswer:
 
 @value_object
 class Announcement:
-    """A notice that `leader` leads the group in `term`. It is not persisted."""
+    """A notification that node `leader` leads the Raft group in `term`. It is not persisted."""
 
     group_id: GroupId
     term: Term

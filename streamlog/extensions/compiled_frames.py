@@ -20,10 +20,10 @@ class FrameCodec(Protocol):
     """The functions of the compiled module. Callers pass the classes of the objects to create."""
 
     def read_header(self, buffer: bytes, position: int, kind: type[Header], /) -> Header | None:
-        """Return the same as `batch.read_header`."""
+        """Decode the header of the frame at `position`, like `batch.read_header`."""
 
     def build_frame(self, draft: object, base_offset: int, term: int, slot: int, /) -> bytes | None:
-        """Return the same as `BatchDraft.frame`. `slot` is stored as `delete_horizon_ms`."""
+        """Encode a draft like `BatchDraft.frame`. `slot` is stored as `delete_horizon_ms`."""
 
     def has_only_data(self, frames: bytes, /) -> bool | None:
         """Return whether these whole frames include no control frame."""
@@ -38,18 +38,21 @@ class FrameCodec(Protocol):
         entry: type[Entry],
         /,
     ) -> tuple[tuple[Entry, ...], tuple[bytes, ...]] | None:
-        """Return the same as `BatchEntryCodec.split`. Runs with a control frame are declined."""
+        """Check and split frames like `BatchEntryCodec.split`. A control frame makes it decline."""
 
     def checksum(self, buffer: bytes, start: int, end: int, /) -> int | None:
-        """Return the same as `batch.checksum_of`."""
+        """Return the CRC32C of a range of the buffer, like `batch.checksum_of`."""
 
     def extend_checksum(self, checksum: int, frame: bytes, /) -> int | None:
-        """Return the same as `batch.extend_checksum`."""
+        """Extend a CRC32C by a frame, like `batch.extend_checksum`."""
 
     def kafka_batches(
         self, frames: bytes, position: int, room_bytes: int, takes_first: bool, frames_max: int, /
     ) -> tuple[bytes, int, int, int, int, int] | None:
-        """Return the fields of the result of `kafka.records.batches.served_run`."""
+        """Convert stored frames to Kafka's record batches, like `kafka.records.batches.served_run`.
+
+        The tuple has the fields of that function's result.
+        """
 
 
 codec: FrameCodec | None

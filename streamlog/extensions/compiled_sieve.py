@@ -40,7 +40,7 @@ class KeyTable(Protocol):
         """Return the offset after the key's latest record, or 0 if the key is unknown."""
 
     def touch(self, begin: int, size: int, /) -> None:
-        """Make the system provide these bytes of an empty table's memory now."""
+        """Make the operating system allocate this byte range of an empty table's memory now."""
 
 
 CompiledRules = tuple[int, KeyTable | None, int, tuple[tuple[int, bytes, bytes], ...]]
@@ -48,7 +48,7 @@ CompiledRules = tuple[int, KeyTable | None, int, tuple[tuple[int, bytes, bytes],
 
 
 class SieveCodec(Protocol):
-    """The contents of the compiled module."""
+    """The functions of the compiled module, with which the cleaner filters and rewrites records."""
 
     SLOT_BYTES: int
 
@@ -66,7 +66,7 @@ class SieveCodec(Protocol):
         end: int,
         /,
     ) -> int | None:
-        """Do the same as `KeyMap.add`. Decline if the first batch may exceed `capacity` keys."""
+        """Add keys to the table like `KeyMap.add`. Decline if the first batch may exceed `capacity`."""
 
     def count_removed(
         self, frames: bytes, decompress: Decompress, bytes_max: int, rules: CompiledRules, /

@@ -37,7 +37,10 @@ from streamlog.v1.record_pb2 import RecordSet
 
 KAFKA_NO_TIMESTAMP: Final = -1
 INLINE_BYTES: Final = 128 << 10
-"""Smaller batches of the cluster are encoded on the event loop, which is faster than a thread."""
+"""Batches that the cluster itself writes are encoded on the event loop up to this size.
+
+For small batches, that is faster than using a thread.
+"""
 
 
 class PendingAppend:
@@ -53,7 +56,7 @@ class PendingAppend:
         self._callback: Callable[[], None] | None = None
 
     def when_settled(self, callback: Callable[[], None]) -> None:
-        """Call `callback` once the append is settled, which may be now. There is room for one."""
+        """Call `callback` once the append is settled, which may be now. Only one can be registered."""
         if self.is_settled:
             callback()
         else:
@@ -87,7 +90,7 @@ class Appender:
     """Appends batches to the partitions that this node leads, under their topics' settings."""
 
     schemas: SchemaRules
-    """The schema registry is built on partitions, so it sets this later, before the node serves."""
+    """The schema validation. The registry needs partitions, so it sets this later, during startup."""
 
     def __init__(
         self,
@@ -187,7 +190,7 @@ class Appender:
         draft = await validated(draft, config, self._worker, compacted_topic)
         if config.validates_schemas:
             await self.check_schemas(partition, draft)
-        # Retention would take records without a time for very old ones.
+        # Retention would treat records without a timestamp as very old.
         lacks_time = draft.max_timestamp_ms == KAFKA_NO_TIMESTAMP
         return self._store(partition, draft, config, None, True, must_stamp=lacks_time)
 

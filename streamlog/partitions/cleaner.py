@@ -36,7 +36,7 @@ PAUSE_MS: Final = 250
 FOLLOWER_WAIT_MS: Final = 300_000
 """The longest time for which a leader keeps cleaned entries for a follower."""
 ERASURE_WAIT_MS: Final = 5_000
-"""The same if those entries hold erased records."""
+"""The longest time for which a leader keeps entries with erased records for a follower."""
 
 _LOG = logging.getLogger(__name__)
 
@@ -48,7 +48,7 @@ class Backlog:
     due_since_ms: float | None = None
     """When the oldest order arrived that the replica may not have carried out yet, or None."""
     partial_passes: int = 0
-    """The number of passes since then that left their order unfinished, because of a full map."""
+    """The passes since `due_since_ms` that left their order unfinished, as the key map was full."""
     failure: str = ""
     """Why the last attempt failed, or "" if it did not."""
     failure_reason: str = ""
@@ -59,7 +59,7 @@ class Backlog:
 
 
 class Cleaner:
-    """Cleans the replicas of one node."""
+    """Carries out the cleaning orders (compaction, merging and erasure) of one node's replicas."""
 
     def __init__(
         self,
@@ -97,14 +97,14 @@ class Cleaner:
                     await self._ordered.wait()
 
     def due_since_ms(self, group_id: GroupId) -> float | None:
-        """Return since when a replica that needs a pass has waited, even behind other replicas."""
+        """Return the monotonic time since which a replica has waited for a cleaning pass, or None."""
         backlog = self.backlog.get(group_id)
         if backlog is not None and backlog.due_since_ms is not None:
             return backlog.due_since_ms
         return self._ordered.since_ms.get(group_id)
 
     def _urgency(self, group_id: GroupId) -> int:
-        """Put first the replicas that cannot serve readers, and those with an erasure."""
+        """Return a sort key that puts first the replicas that refuse readers or have an erasure due."""
         group = self._host.groups.get(group_id)
         if group is None or not (log := cast("GroupLog", group.log)).orders:
             return 1

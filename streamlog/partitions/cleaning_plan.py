@@ -90,7 +90,7 @@ def next_order(
     config: TopicConfig,
     now_ms: int,
 ) -> Order | None:
-    """Return the order to give after `last`, or None if none is needed.
+    """Return the cleaning order to issue after `last`, or None if none is needed.
 
     `end` is the result of `cleanable_end`, and `first_tombstone` the first in the leader's history.
     `data_end` is the offset after the partition's last record.
@@ -109,9 +109,10 @@ def next_order(
 
 
 def without_aborted(markers: Iterable[Position], last: Order) -> Order | None:
-    """Return an order that rewrites the older half of the aborted transactions, or None.
+    """Return an order that rewrites the log past the older half of its aborted transactions.
 
-    Replicas can then forget those. No order is due until this one has forgotten what the last covered.
+    Replicas can then forget those transactions. Return None while this replica still remembers
+    transactions that the last order covered.
     """
     ordered = sorted(markers)
     if ordered[0] < last.rewrite_below:
@@ -120,7 +121,7 @@ def without_aborted(markers: Iterable[Position], last: Order) -> Order | None:
 
 
 def _aged(order: Order, data_end: int, retention_ms: int, now_ms: int) -> Order:
-    """Move the marks that have waited long enough to their next stages."""
+    """Return the order with its compaction marks advanced to the next stage where that is due."""
     required, grace_ms = order.required_below, min(retention_ms, GRACE_MS_MAX)
     marks = [mark for mark in order.marks if mark.offset <= required]
     ordered = order.marks[len(marks) :]

@@ -20,7 +20,10 @@ from streamlog.storage.segments.orders import committed_order
 
 @dataclass(frozen=True, slots=True)
 class CleaningStatus:
-    """The state of one replica. `ReplicaCleaning` in admin_service.proto describes the fields."""
+    """The progress of one replica's cleaning, for operators.
+
+    `ReplicaCleaning` in admin_service.proto describes the fields.
+    """
 
     compacts: bool
     compacted_offset: int
@@ -77,5 +80,5 @@ def cleaning_status(
 
 
 def _elapsed_ms(since_ms: float | None, now_ms: float) -> int:
-    """Return at least 1, because 0 means that nothing is waiting."""
+    """Return the time since `since_ms`. It is at least 1, because 0 means that nothing is waiting."""
     return 1 if since_ms is None else max(1, round(now_ms - since_ms))

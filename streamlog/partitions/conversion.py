@@ -39,7 +39,7 @@ from streamlog.model.sparse import is_sparse, offset_deltas
 from streamlog.v1.record_pb2 import RecordSet
 
 CACHE_BYTES: Final = 32 * 1024 * 1024
-"""The newest conversion is kept even when it is larger."""
+"""The size limit of the cache of converted batches. The newest is kept even if it is larger."""
 ENTRY_OVERHEAD_BYTES: Final = 700
 BATCHES_MAX: Final = 512
 """The maximum number of stored batches that one call handles."""

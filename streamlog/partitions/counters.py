@@ -35,7 +35,7 @@ class TopicCounters:
     """Records in, bytes in, records out and bytes out, in the metric history's current step."""
 
     def acknowledged(self, records: int, size_bytes: int, *, duplicate: bool) -> None:
-        """Count a batch."""
+        """Count a produced batch that was acknowledged."""
         if duplicate:
             self.duplicate_batches += 1
         else:
@@ -46,7 +46,7 @@ class TopicCounters:
             self.step[1] += size_bytes
 
     def fetched(self, records: int, size_bytes: int, *, as_follower: bool) -> None:
-        """Count a response."""
+        """Count a fetch response that was sent to a reader."""
         self.fetch_responses += 1
         self.fetched_records += records
         self.fetched_bytes += size_bytes

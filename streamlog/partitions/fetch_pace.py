@@ -26,7 +26,7 @@ class FetchPace:
     """Paces the responses of one Fetch stream."""
 
     def __init__(self, appended_bytes: Callable[[], int]) -> None:
-        """Take `appended_bytes`, which returns the total that the node has appended to all logs."""
+        """`appended_bytes` returns the total number of bytes that the node has appended to all logs."""
         self._loop = asyncio.get_running_loop()
         self._appended_bytes = appended_bytes
         self._seen_bytes = appended_bytes()

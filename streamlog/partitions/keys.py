@@ -46,7 +46,7 @@ def first_without_key(plain: bytes, is_kafka: bool) -> int:
 
 
 def reference_first_without_key(plain: bytes, is_kafka: bool) -> int:
-    """Do the same as `first_without_key` without the compiled codec."""
+    """Find the first record without a key in Python. This is the compiled codec's reference."""
     if is_kafka:
         has_key = [record.key is not None for record, _ in read_kafka_records(plain)]
     else:

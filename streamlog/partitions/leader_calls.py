@@ -38,7 +38,7 @@ from streamlog.v1.log_service_pb2 import ListOffsetsRequest, ListOffsetsResponse
 
 SERVICE: Final = "streamlog.queues.v1.LeaderService"
 CALLS_MAX: Final = 200_000
-"""The calls that may be open at one other node. The readers of queues alone cannot reach this."""
+"""The most calls that may be open to one other node. Queue readers alone cannot reach this limit."""
 PING_S: Final = 0.5
 SILENCE_S: Final = 3.0
 LIST_OFFSETS_TIMEOUT_MS: Final = 5_000.0

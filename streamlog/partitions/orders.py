@@ -1,6 +1,6 @@
-"""Gives a partition's cleaning orders, and moves its start. Only its leader can do either.
+"""Issues a partition's cleaning orders, and moves its start. Only its leader can do either.
 
-`streamlog/storage/segments/orders` defines the orders. `retention` decides when to give one, and
+`streamlog/storage/segments/orders` defines the orders. `retention` decides when to issue one, and
 `cleaner` carries them out on each replica.
 
 Invariant: once a partition has a history or a tier, its start moves by an order before its Raft log's start
@@ -54,7 +54,7 @@ def start_offset(group: ReplicatedGroup) -> Offset:
 
 
 class Orders:
-    """Changes what one partition retains, one change at a time.
+    """Appends one partition's cleaning orders and moves its start, one change at a time.
 
     Each method returns when its change is committed. It raises NotLeader unless this replica is an
     established leader, and LeadershipLost if the outcome is unknown.
@@ -87,9 +87,10 @@ class Orders:
                 await self._order_start(position)
 
     async def give(self, plan: Callable[[Order], Order | None]) -> Order | None:
-        """Give the order that `plan` derives from the last one, and return it.
+        """Append the cleaning order that `plan` derives from the last one, and return it.
 
-        The order that `plan` gets already has the position of the new entry.
+        The order that `plan` gets already has the position of the new entry. If `plan` returns None,
+        nothing is appended.
         """
         async with self._lock:
             return await self._give(plan)

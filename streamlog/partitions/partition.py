@@ -71,7 +71,7 @@ LAG_TIMEOUT_S = 1.0
 
 
 class Run(NamedTuple):
-    """Consecutive batches of a log."""
+    """Consecutive stored batches of a log, with their end offset and their number of records."""
 
     frames: bytes
     """The batches as they are stored."""
@@ -80,7 +80,7 @@ class Run(NamedTuple):
     records: int
     """The number of records, without control entries."""
     is_native: bool
-    """None of the batches is in Kafka's format."""
+    """Whether all the batches are in the native format, and none in Kafka's."""
 
     @classmethod
     def of(cls, frames: bytes) -> Run:
@@ -182,7 +182,7 @@ class Partition:
         return both
 
     def has_stored(self, draft: BatchDraft) -> bool:
-        """Return whether `append` would take the batch for the retry of one that is in the log."""
+        """Return whether `append` would treat the batch as a retry of one that is already in the log."""
         if not draft.has_producer:
             return False
         self.proposer.flush_producer(draft.producer_id)
@@ -205,7 +205,7 @@ class Partition:
             )
 
     def when_committed(self, end: int) -> Future[None] | None:
-        """Return `when_reached` for the records with offsets below `end`."""
+        """Return a future for when the offsets below `end` are committed. See `when_reached`."""
         return self.when_reached(self.creation.first_position(Offset(end)))
 
     def when_reached(self, end: Position) -> Future[None] | None:
@@ -254,7 +254,7 @@ class Partition:
 
     @property
     def held_at(self) -> Offset | None:
-        """The offset at which an open transaction holds committed readers up, or None."""
+        """The offset of the first open transaction, where read-committed readers stop, or None."""
         if (stable := self.log.records.stable_end(end := self.group.commit_end)) == end:
             return None
         return max(self.start, self.creation.offset_at(stable))
@@ -277,7 +277,7 @@ class Partition:
         return not self.log.segment_log.state.exact
 
     def _may_miss_removals(self) -> bool:
-        """Return whether a new leader has a trim or an order of whose commit it may not know yet."""
+        """Return whether this new leader's log has a trim or order that is not known to be committed."""
         log, group = self.log, self.group
         return group.role is Role.LEADER and (
             any(start > group.start for _, start in log.log_starts)
@@ -320,7 +320,7 @@ class Partition:
     def _view_at(
         self, offset: Offset, uncommitted: bool
     ) -> tuple[StoredRecords, Position, Transactions | None]:
-        """Return what a reader at the offset reads, up to where, and which transactions it heeds.
+        """Return a reader's records, its end position, and the transactions that hide aborted batches.
 
         Raises OFFSET_NOT_AVAILABLE or LogCorrupt.
         """

@@ -65,7 +65,7 @@ class Partitions(ByListener):
         return partition
 
     def leader_in(self, topic: Topic, number: int) -> Partition:
-        """Do what `find_leader` does, for a caller that has looked up and authorized the topic."""
+        """Return the local replica, which must lead, of a topic that the caller has authorized."""
         partition = self._find_in(topic, number)
         if partition.group.role is not Role.LEADER:
             raise self._not_leader_error(partition.group.creation.group_id)

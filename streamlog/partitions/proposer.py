@@ -36,7 +36,7 @@ from streamlog.model.errors import StreamlogError
 BUSY_BATCHES: Final = 2
 """With this many uncommitted batches, small ones wait. Two producers never wait for each other."""
 WAITING_BYTES_MAX: Final = 64 << 10
-"""A larger proposal would save little more, so it is made without waiting."""
+"""The most bytes of batches that wait to be proposed together. A larger proposal would save little."""
 
 
 @dataclass(slots=True)
@@ -71,7 +71,7 @@ class _Waiting:
 
 
 class Proposer:
-    """Proposes the batches of one partition, which have passed all checks."""
+    """Proposes one partition's checked batches to Raft, and combines small ones into one proposal."""
 
     __slots__ = ("_batches", "_group", "_uncommitted", "_waiting")
 
@@ -119,7 +119,7 @@ class Proposer:
         return append
 
     def flush_producer(self, producer_id: int) -> None:
-        """Put this producer's waiting batch into the log, where its next batch is checked."""
+        """Propose this producer's waiting batch, so that the check of its next batch sees it."""
         if self._waiting is not None and producer_id in self._waiting.producers:
             self.flush()
 

@@ -42,7 +42,7 @@ class _Route:
     keep_s: float = KEEP_S_FIRST
     kept_until_s: float = -inf
     in_sync_end: int = 0
-    """A recent commit that a follower must have. Under load, it may never have the newest."""
+    """A recent commit offset that a follower must have. Under load, it may never have the newest."""
     in_sync_s: float = -inf
 
 
@@ -97,7 +97,10 @@ class Racks:
     def follow(
         self, partition: Partition, rack: str
     ) -> tuple[Follower, asyncio.Future[None]] | None:
-        """Call `WatermarkStream.follow`, or return None if this is no follower for that rack."""
+        """Track the leader's position for a local follower. See `WatermarkStream.follow`.
+
+        Return None if this node has no follower that can serve readers in that rack.
+        """
         leader = partition.group.leader
         if (
             leader is None

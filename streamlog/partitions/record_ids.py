@@ -50,7 +50,7 @@ class StoredIds(NamedTuple):
     base_offset: int
     append_time_ms: int
     holder: str
-    """Whose share they count against: a user, or a `topic_holder`."""
+    """The user, or the `topic_holder`, whose share of the memory these ids count against."""
 
 
 @dataclass(slots=True)
@@ -69,7 +69,10 @@ class IdIndex:
 
 
 def topic_holder(topic_id: int) -> str:
-    """Return the holder of a topic's ids whose writer is not known. It is no valid user name."""
+    """Return the name under which a topic's ids are counted if their writer is not known.
+
+    The name is not a valid user name.
+    """
     return f"the topic with the id {topic_id}"
 
 
@@ -208,9 +211,10 @@ def ids_of(record_set: RecordSet) -> tuple[bytes, ...]:
 
 
 def _stored_ids(frames: bytes, end: Offset, holder: str) -> tuple[list[StoredIds], Offset]:
-    """Return as many ids as the event loop may index at once, and the next offset to read.
+    """Read the record ids from frames. Return them, and the next offset to read.
 
-    The offset is `end` if there are no frames.
+    The result has no more ids than the event loop may index at once. The offset is `end` if there are
+    no frames.
     """
     batches, count, decompressor = [], 0, new_decompressor()
     for position, header in iterate_frames(frames):

@@ -3,7 +3,7 @@
 Every replica closes its stale segments, but only the leader decides where the log starts. It
 appends a control entry that every replica applies, so all replicas start at the same offset. A
 reader whose position was deleted gets OFFSET_OUT_OF_RANGE with the valid range. The leader also
-gives the orders to compact or merge (`cleaning_plan`), which `cleaner` carries out on each replica.
+issues the orders to compact or merge (`cleaning_plan`), which `cleaner` carries out on each replica.
 
 Nothing is deleted by age, or compacted, while the time is uncertain (`replication.cluster_clock`).
 A queue can hold both back (`streamlog.queues.holds`), so nothing is removed while the holds are
@@ -71,7 +71,7 @@ class Obstacle(StrEnum):
 
 
 class Postponement(NamedTuple):
-    """Why a leader orders no cleaning, and since when it has not (monotonic milliseconds)."""
+    """Why a leader is postponing a partition's cleaning, and since when (monotonic milliseconds)."""
 
     cause: Obstacle
     since_ms: float
@@ -189,7 +189,7 @@ class Retention:
     async def _order_cleaning(
         self, group: ReplicatedGroup, topic: Topic, holds: _AskHolds, now_ms: int
     ) -> None:
-        """Give the next order, once this replica has carried out the last one."""
+        """Issue the next cleaning order, once this replica has carried out the last one."""
         creation, config, term = group.creation, topic.config, group.term
         records = cast("GroupLog", group.log).records
         if is_due(records, last := records.last_order):

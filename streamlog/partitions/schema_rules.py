@@ -1,4 +1,4 @@
-"""Defines how the ways into a topic ask whether records meet its schema validation.
+"""Defines the interface through which every append path validates records against a topic's schemas.
 
 `streamlog.registry.validation` implements it. Callers first test `TopicConfig.validates_schemas`,
 so a topic without validation never gets here.
@@ -29,7 +29,7 @@ class KeyAndValue(Protocol):
 class SchemaRules(Protocol):
     """Checks records against the subjects of their topic.
 
-    A record that breaks the rules gets SCHEMA_VIOLATION. If the verdict cannot be reached, the error
+    A record that breaks the rules gets SCHEMA_VIOLATION. If the record cannot be checked, the error
     is SCHEMA_REGISTRY_UNAVAILABLE, which is retriable, or says why this node cannot parse the schema.
     """
 

@@ -10,11 +10,14 @@ from streamlog.model.settings.topic import UNLIMITED, TopicConfig
 from streamlog.storage.segments.segment_log import SegmentLog
 
 AHEAD_MS_MAX: Final = 24 * 3_600_000
-"""A log's time is ignored if it is further ahead, so that a wrong date cannot freeze it for years."""
+"""A log's last timestamp is ignored if it is further ahead than this.
+
+Otherwise one wrong date could freeze the partition's append time for years.
+"""
 
 
 class AppendClock:
-    """Keeps one partition's append time from going back, which the ids of streams rely on."""
+    """Keeps one partition's append time from decreasing. The ids of Redis stream entries need that."""
 
     __slots__ = ("_last_ms", "_term")
 

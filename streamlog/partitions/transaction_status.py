@@ -12,7 +12,10 @@ from streamlog.storage.group.group_log import GroupLog
 
 @dataclass(frozen=True, slots=True)
 class TransactionStatus:
-    """The state of one replica. `ReplicaTransactions` in admin_service.proto describes the fields."""
+    """The open and aborted transactions of one replica, for operators.
+
+    `ReplicaTransactions` in admin_service.proto describes the fields.
+    """
 
     open_count: int
     oldest_id: str

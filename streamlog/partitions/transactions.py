@@ -33,9 +33,9 @@ OPEN_MAX: Final = 1_000
 ABORTED_TO_CLEAN: Final = 10_000
 """With this many aborted transactions in its Raft log, a partition has their records removed."""
 ABORTED_MAX: Final = 50_000
-"""With this many, no transaction begins until the cleaner has caught up."""
+"""With this many aborted transactions, no new one begins until the cleaner has caught up."""
 MARKED_MAX: Final = 64
-"""A leader remembers the latest marker of this many producers. It only makes their questions faster."""
+"""A leader remembers the latest marker of this many producers, only to speed up coordinator queries."""
 
 
 class _Replica(Protocol):
@@ -52,7 +52,7 @@ class _Replica(Protocol):
 
 
 class Questions:
-    """The questions to coordinators that one leader has open, about whether a transaction runs."""
+    """A leader's open queries to coordinators about whether a transaction is still running."""
 
     __slots__ = ("_group", "_marked", "_open")
 
@@ -63,7 +63,7 @@ class Questions:
         """For each producer, the term and the serial of its latest marker, if this leader wrote it."""
 
     async def ask(self, producer_id: int, question: Callable[[], Awaitable[int]]) -> int:
-        """Return the answer, which the caller must act on without waiting.
+        """Run a query, and return the transaction's serial. The caller must use it without waiting.
 
         Raises NotLeader or CONCURRENT_TRANSACTIONS if the transaction may have ended meanwhile.
         """
@@ -82,7 +82,7 @@ class Questions:
             return serial
 
     def void(self, producer_id: int) -> None:
-        """Make the open questions about a producer fail, because one of its markers has come."""
+        """Make the open queries about a producer fail, because one of its markers has arrived."""
         self._open.pop(producer_id, None)
         self._marked.pop(producer_id, None)
 
@@ -93,10 +93,11 @@ class Questions:
             del self._marked[next(iter(self._marked))]
 
     def marked_serial(self, producer_id: int) -> int:
-        """Return a transaction's serial if no marker of a later one has come, or 0 if unsure.
+        """Return the serial of the producer's latest marker if this leader wrote it, and otherwise 0.
 
-        A later transaction begins only after the noted marker is stored. So no earlier leader can
-        have had its marker, and this leader would have called `void`.
+        No marker of a later transaction has arrived then. Such a transaction begins only after the
+        recorded marker is stored. So no earlier leader can have had its marker, and this leader would
+        have called `void`.
         """
         term, serial = self._marked.get(producer_id, (0, 0))
         return serial if term == self._group.term else 0
@@ -261,6 +262,6 @@ class PartitionTransactions:
 
 
 def _ignore(committed: asyncio.Future[None]) -> None:
-    """Whoever depends on the entry waits for a later position, and gets the failure from there."""
+    """Discard a proposal's failure. Its dependents wait for a later position, and get it from there."""
     if not committed.cancelled():
         committed.exception()

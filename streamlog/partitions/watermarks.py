@@ -99,7 +99,7 @@ class Follower:
         )
 
     def lags(self) -> bool:
-        """Return whether the follower has not reached the leader's position of LAG_S_MAX ago."""
+        """Return whether the follower still lacks records that the leader reported LAG_S_MAX ago."""
         now_s = asyncio.get_running_loop().time()
         if self.partition.readable_end >= self._due_end:
             self._due_end, self._due_s = self.end, now_s + LAG_S_MAX

@@ -61,7 +61,7 @@ class Checkpointer:
         self.deleted: dict[GroupId, None] = {}
         """Groups whose deletion is journalled but whose directories may still exist."""
         self.heard: dict[NodeId, HeardJournal] = {}
-        """The reports of other nodes about their journals. Every checkpoint stores them."""
+        """How far each other node has reported its journal to be durable. Checkpoints store this."""
         self.outdated_lsn = 0
         """An LSN of this node's journal that other nodes have seen but that this directory lacks,
         or 0.
@@ -138,6 +138,7 @@ class Checkpointer:
                 raise failure from error
 
     async def _take(self, *, clean_stop: bool) -> None:
+        """Capture the changed groups, write the checkpoint, and release unneeded journal files."""
         journal = self._journal
         self._bytes_since = 0
         if self._timer is not None:

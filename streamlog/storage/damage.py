@@ -31,14 +31,14 @@ class DamagedRange:
     group_id: GroupId
     start: Position
     end: Position
-    """Exclusive."""
+    """The exclusive end of the range."""
     where: str
     """The file, and the byte position if it is known."""
     detail: str
     of_snapshot: bool = False
     """Whether the snapshot is damaged. The range then reaches from 0 to the start of the log."""
     slot_bits: int = 0
-    """As in `GroupCreation`."""
+    """The number of low bits of a position that are not part of the offset. See `GroupCreation`."""
 
     @property
     def offsets(self) -> dict[str, int]:

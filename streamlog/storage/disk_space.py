@@ -32,7 +32,9 @@ NO_SPACE: Final = (errno.ENOSPC, errno.EDQUOT)
 """The errors for a full disk and for an exhausted disk quota."""
 PATH: Final = "reserve"
 RELEASE_BYTES_MIN: Final = 1 << 20
-"""The least that is released from the reserve at a time. Other programs may take what is released.
+"""The minimum number of bytes that are released from the reserve at a time.
+
+Other programs may take the released space.
 """
 HEADROOM_DIVISOR: Final = 8
 """While the reserve is refilled, its size divided by this number is left free on the disk."""
@@ -158,6 +160,7 @@ class DiskSpace:
             on_failed(error)
 
     async def _poll(self) -> None:
+        """Measure the free space, refill the reserve, and report whether the disk is full."""
         before = self._appended_bytes
         async with self._changing:
             free = await self._disk.free_bytes()

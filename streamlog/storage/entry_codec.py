@@ -50,7 +50,7 @@ _READ_LATER: Final[Mapping[int, Callable[[bytes], object]]] = {
     batch_pb2.CONTROL_TYPE_TRANSACTION_BEGIN: batch_pb2.TransactionBegin.FromString,
     batch_pb2.CONTROL_TYPE_TRANSACTION_MARKER: batch_pb2.TransactionMarker.FromString,
 }
-"""The parsers of the bodies that the log state reads, where they must not fail."""
+"""Parsers for the control records that the log state reads later, where parsing must not fail."""
 
 
 def topic_identity(group: GroupCreation) -> int:

@@ -42,7 +42,7 @@ class IdentityRefused(Exception):
 
 @dataclass(frozen=True, slots=True)
 class NodeIdentity:
-    """Content of `node.identity`."""
+    """The identity of a data directory, as the file `node.identity` stores it."""
 
     cluster_id: int
     """128 random bits."""

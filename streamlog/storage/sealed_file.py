@@ -26,7 +26,7 @@ _WRITE_BYTES: Final = 1 << 20
 
 
 class DamagedFile(Exception):
-    """The content does not pass its checks."""
+    """A file's content fails its checks, such as its checksum, magic or length."""
 
     def __init__(self, path: str, detail: str) -> None:
         self.path, self.detail = path, detail

@@ -291,7 +291,7 @@ class NodeStore:
         self._checkpointer.request()
 
     async def purge_journal(self) -> None:
-        """Remove all that was journalled before this call from the journal's files, durably.
+        """Durably erase every frame that was journalled before this call from the journal's files.
 
         The logs lose nothing, because their entries are in the segment files by then. Concurrent
         callers share a purge. Raises StorageFailed, also if the store stops first.
@@ -519,7 +519,7 @@ class NodeStore:
         self.fail(StorageFailed("asking for free space", str(error)))
 
     def _flushed(self) -> None:
-        """Report what a durable flush completed, once."""
+        """Notify the listener, in one call, of all writes that a journal flush has made durable."""
         written = self.journal.counters.bytes_written
         self._checkpointer.wrote(written - self._journal_bytes_seen)
         self._journal_bytes_seen = written

@@ -32,12 +32,11 @@ class StoreSettings:
     checkpoint_parallel: int = 4
     """The number of logs that a checkpoint fsyncs concurrently."""
     journal_purge_interval_ms: float = 300_000
-    """The minimum time from the end of one purge of the journal to a purge that was only requested.
-    """
+    """The minimum time between the end of one journal purge and the next background purge."""
     journal_reserve_bytes: int = 64 * _MIB
     """Journal space that is reserved for votes, truncations and control entries."""
     disk_reserve_bytes: int = 256 * _MIB
-    """Disk space that is reserved for those frames, for checkpoints and for deletions."""
+    """Disk space that is reserved for votes, truncations, control entries, checkpoints and deletions."""
 
     @property
     def direct_bytes_effective(self) -> int:

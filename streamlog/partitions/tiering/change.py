@@ -2,7 +2,7 @@
 
 Safety depends on this order:
 1. The new objects and the new catalog are written under names that were never used, and read back.
-2. An order that names the catalog is committed. It is given only in the term in which the change
+2. An order that names the catalog is committed. It is issued only in the term in which the change
    began, and only if the tier is still the one that the change began with.
 3. The old catalog and the objects that it alone listed are deleted.
 
@@ -32,10 +32,10 @@ from streamlog.storage.tier.folder import ObjectDamaged, TierFolder
 from streamlog.storage.tier.formats import Catalog, Entry
 
 OBJECT_BYTES: Final = 16 << 20
-"""An object ends with the block with which it reaches this size, or with its segment."""
+"""An object ends after the block that brings it to this size, or at the end of its segment."""
 BLOCKS_MAX: Final = 1_000
 INDEX_BYTES_MAX: Final = 32 << 10
-"""This is enough for the index of BLOCKS_MAX blocks."""
+"""The most bytes that are read for an object's index. It is enough for BLOCKS_MAX blocks."""
 STEP_OBJECTS: Final = 16
 """One change uploads or erases from this many objects at most, so that partitions take turns."""
 EXPIRED_MAX: Final = 256
@@ -44,12 +44,15 @@ OBJECTS_MAX: Final = 250_000
 
 
 class TierChange:
-    """One attempt to replace a catalog. Methods raise StoreFailed, ReplicationError or StreamlogError."""
+    """One attempt to upload, erase or drop objects of a partition's tier, and to replace its catalog.
+
+    Methods raise StoreFailed, ReplicationError or StreamlogError.
+    """
 
     def __init__(
         self, partition: Partition, folder: TierFolder, worker: Worker, attempt: int
     ) -> None:
-        """The replica is an established leader, and its newest tier is committed."""
+        """The replica must be an established leader, and its newest tier must be committed."""
         self._partition, self._folder, self._worker = partition, folder, worker
         self._records = records = partition.log.records
         self._identity = records.segments.directory.identity
@@ -81,7 +84,7 @@ class TierChange:
         self.catalog = catalog.part(expired, len(catalog))
 
     async def upload(self, due: Sequence[Due]) -> None:
-        """Add the first records of these segments, in which no transaction is open."""
+        """Upload the first records of these segments, in which no transaction may be open."""
         creation, entries = self._partition.creation, list[Entry]()
         offset = max(self._tier.end, self._start)
         if len(self.catalog) >= OBJECTS_MAX:
@@ -105,7 +108,7 @@ class TierChange:
         self._tier = replace(self._tier, end=offset, holes_end=holes_end)
 
     async def erase(self) -> int:
-        """Carry the committed erasures out in the next objects, and return how many bytes it read.
+        """Apply the committed erasures to the next objects, and return the number of bytes read.
 
         A pass over all objects takes many changes. Erasures that arrive during it wait for the next.
         """
@@ -137,7 +140,7 @@ class TierChange:
         return read_bytes
 
     async def commit(self) -> None:
-        """Write the catalog, and make it the partition's."""
+        """Write the new catalog, and commit a cleaning order that names it."""
         tier = await self._worker.run(self._summed_up)
         content = await self._worker.run(partial(self.catalog.encode, self.stamp))
         await self._folder.put(formats.catalog_name(self.stamp), content)
@@ -149,7 +152,7 @@ class TierChange:
         await self._partition.orders.give(plan)
 
     async def delete_dropped(self) -> None:
-        """Delete what the committed change has replaced."""
+        """Delete the old catalog and the objects that the committed change has dropped."""
         for name in self._dropped:
             await self._folder.delete(name)
 
@@ -212,7 +215,7 @@ class TierChange:
         return entry
 
     async def _rebuilt(self) -> Catalog:
-        """Find the objects from the tier's end back to the partition's start.
+        """Rebuild a lost catalog from the objects, from the tier's end back to the partition's start.
 
         A forced recovery needs this, because a survivor may know only a catalog that was replaced.
         """

@@ -15,7 +15,7 @@ from streamlog.storage.tier.folder import TierFolder, TierStore
 from streamlog.storage.tier.formats import Catalog, catalog_name, parse_name
 
 SWEEP_MS: Final = 3_600_000
-"""How often folders are listed without a cause, to find lost objects and writes that arrived late."""
+"""How often folders are listed routinely, to find lost objects and writes that arrived late."""
 
 
 def unlisted(
@@ -43,16 +43,19 @@ def loss_in(sizes: Mapping[str, int], catalog: Catalog, location: str) -> str:
 
 
 class DeletedTopics:
-    """Empties the folders of deleted topics. The metadata leader does that for the cluster."""
+    """Deletes the objects of deleted topics. The metadata leader does this for the whole cluster."""
 
     def __init__(self, store: TierStore) -> None:
         self._store = store
         self._deleted_count, self._due_ms = 0, 0.0
         self._emptied_ms: dict[tuple[int, int], float] = {}
-        """When each folder was emptied. Its marker stays for a second look, which finds late writes."""
+        """When each folder was emptied. Its marker stays for a second sweep, which finds late writes."""
 
     async def round(self, state: MetadataState, now_ms: float) -> None:
-        """Look at the store if a topic was deleted, or if it is time to. Raises StoreFailed."""
+        """Empty the folders of deleted topics, if a topic was deleted or a sweep is due.
+
+        Raises StoreFailed.
+        """
         deleted_count = state.next_topic_id - len(state.topics)
         if deleted_count == self._deleted_count and now_ms < self._due_ms:
             return

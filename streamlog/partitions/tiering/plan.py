@@ -15,7 +15,7 @@ from streamlog.storage.tier.formats import Catalog
 
 
 class Due(NamedTuple):
-    """A closed segment, or a file of the history, that is to move."""
+    """A closed segment, or a file of the history, that is due to move to the object store."""
 
     end: Position
     size_bytes: int
@@ -24,7 +24,7 @@ class Due(NamedTuple):
 
 
 def local_policy(config: TopicConfig, *, is_time_certain: bool) -> RetentionPolicy:
-    """Return the limits of what stays on the disk."""
+    """Return the retention limits for the records that stay on the local disk."""
     age_ms = config.local_retention_ms if is_time_certain else UNLIMITED
     return RetentionPolicy(age_ms, config.local_retention_bytes)
 
@@ -32,7 +32,7 @@ def local_policy(config: TopicConfig, *, is_time_certain: bool) -> RetentionPoli
 def due_segments(
     extents: Sequence[SegmentExtent], config: TopicConfig, now_ms: int, *, is_time_certain: bool
 ) -> list[Due]:
-    """Return the oldest of the local files, as far as they are beyond the local retention."""
+    """Return the local files that are beyond the local retention, oldest first."""
     end = retained_from(extents, 0, local_policy(config, is_time_certain=is_time_certain), now_ms)
     if window_ms := config.deduplication_window_ms:
         # A new leader reads the ids before it accepts any, and must not need the store for that.

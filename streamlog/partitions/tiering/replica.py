@@ -49,7 +49,7 @@ _LOG = logging.getLogger(__name__)
 
 @dataclass(slots=True)
 class Shared:
-    """The tiered replicas of one node share this store and these limits."""
+    """The object store, settings and concurrency limits that a node's tiered replicas share."""
 
     store: TierStore
     settings: LiveSettings
@@ -63,7 +63,10 @@ class Shared:
 
 
 class TieredReplica:
-    """The state of one replica's work. Times are monotonic milliseconds."""
+    """Uploads, erases, sweeps and frees the disk for one replica of a tiered partition.
+
+    Times are monotonic milliseconds.
+    """
 
     def __init__(self, partition: Partition, shared: Shared) -> None:
         self.partition, self._group, self._log = partition, partition.group, partition.log
@@ -71,7 +74,7 @@ class TieredReplica:
         self._folder = TierFolder(shared.store, partition.topic_id, partition.number)
         self.failure, self.failing_since_ms = "", 0.0
         self.due_bytes, self.due_since_ms = 0, 0.0
-        """The size of the segments that wait for their upload, and since when some have."""
+        """The size of the segments that wait for their upload, and when the wait began."""
         self.is_unfinished = False
         """Whether there is work left that needs no new entry in the log."""
         self.oldest: tuple[Stamp | None, Catalog] = None, Catalog()
@@ -79,7 +82,7 @@ class TieredReplica:
         self.found: Stamp | None = None
         """The last catalog that this replica has found in the store."""
         self.wanted_purge = self.purged_through = Position(0)
-        """The erasure that a report waits for, and the last one after which the folder was swept."""
+        """The erasure whose status report waits for a sweep, and the last erasure that was swept."""
         self._term, self._swept_term, self._swept_ms = 0, 0, 0.0
         self._is_catalog_lost, self._loss, self._failures = False, "", list[str]()
         self._held_since_ms: float | None = None

@@ -31,7 +31,7 @@ from streamlog.storage.tier.folder import NO_STORE
 from streamlog.storage.tier.formats import Catalog
 
 ROUND_MS: Final = 1_000
-"""How often replicas are attended to whose logs grow. Idle ones wait for `retention.check.ms`."""
+"""How often a replica is checked while its log grows. Idle ones wait for `retention.check.ms`."""
 GROUPS_AT_ONCE: Final = 100
 
 _LOG = logging.getLogger(__name__)
@@ -39,7 +39,10 @@ _LOG = logging.getLogger(__name__)
 
 @dataclass(frozen=True, slots=True)
 class TierStatus:
-    """The state of one replica. `ReplicaTier` in admin_service.proto describes the fields."""
+    """The state of one replica's tiered storage, for operators.
+
+    `ReplicaTier` in admin_service.proto describes the fields.
+    """
 
     local_start_offset: int
     remote_end_offset: int
@@ -58,7 +61,7 @@ class _Scheduled:
     replica: TieredReplica
     task: asyncio.Task[None] | None = None
     commit_end: int = -1
-    """The commit position at which the replica was last attended to."""
+    """The replica's commit position when its work last ran."""
     retry_at_ms: float = 0.0
 
 
@@ -119,7 +122,7 @@ class Tiering:
         return scheduled.task
 
     def status(self, group: ReplicatedGroup) -> TierStatus | None:
-        """Describe a replica, or return None if it neither has objects nor is to get any."""
+        """Describe a replica's tiered storage, or return None if it has no objects and will get none."""
         log, tier = cast("GroupLog", group.log), _tier_of(group)
         erasures = len(unerased_in_tier(log.orders))
         is_tiered = self._is_enabled(group) or (tier and tier.object_count) or erasures

@@ -3,8 +3,8 @@
 A *pass* has two steps:
 1. It maps the keys of the range that is not compacted yet. If the map fills up first, the pass ends
    there, and further passes follow.
-2. It sieves the history's files and then the Raft log's segments, in ascending order. Small files
-   are joined. Each result replaces its sources in a commit of its own, so a pass needs the spare disk
+2. It filters the history's files and then the Raft log's segments, in ascending order. Small files
+   are merged. Each result replaces its sources in a commit of its own, so a pass needs the spare disk
    space of one file. A file that would lose nothing is only read.
 
 Every commit leaves a correct history, so a crash loses only work. The ascending order is what keeps
@@ -33,8 +33,9 @@ from streamlog.storage.segments.transactions import Transactions
 
 READ_BYTES: Final = 256 << 10
 READS_PER_SECOND: Final = 256
-"""A pass whose rate allows more reads than this makes them larger, because each has a fixed cost."""
+"""If a pass's rate allows more reads than this, it reads larger chunks. Each read has a fixed cost."""
 TOUCH_BYTES: Final = 2 << 20
+"""The memory of the key map is allocated in steps of this size, so that producers are not delayed."""
 FILES_MAX: Final = 1_000
 """A history has about this many files at most. If necessary, they are larger than segments."""
 FILE_BYTES_MAX: Final = 1 << 30
@@ -46,7 +47,7 @@ class CleaningSettings:
 
     file_bytes: int
     file_age_ms: int | None
-    """Files whose creation lies further apart are not joined, so that retention can delete them."""
+    """Files created more than this far apart are not merged, so that retention can still delete them."""
     compression_level: int
     """The zstd level, or 0 to leave uncompressed records uncompressed."""
     map_bytes: int
@@ -57,10 +58,13 @@ class CleaningSettings:
 
 
 class Pace(Protocol):
-    """Limits the rate of a pass."""
+    """Limits the rate of a cleaning pass."""
 
     async def __call__(self, size_bytes: int, /, *, is_read: bool = True) -> None:
-        """Count a piece of work, which is the `cost_bytes` of a read or new memory. It may pause."""
+        """Count `size_bytes` of work against the rate limit, and pause if necessary.
+
+        The work is either a read, as measured by `cost_bytes`, or newly allocated memory.
+        """
 
 
 class _Source(NamedTuple):
@@ -75,7 +79,7 @@ class _Source(NamedTuple):
 
 
 def is_due(records: StoredRecords, order: Order) -> bool:
-    """Return whether the order asks for a pass on this replica."""
+    """Return whether the cleaning order requires a cleaning pass on this replica."""
     return records.cleaned_end < order.rewrite_below or is_compaction_due(records, order)
 
 
@@ -107,7 +111,7 @@ async def drop_deleted(records: StoredRecords, order: Order) -> None:
 
 
 class CleaningPass:
-    """One pass over one replica's records. Only one may run for a replica at a time."""
+    """One cleaning pass over one replica's records. Only one may run for a replica at a time."""
 
     def __init__(
         self,
@@ -159,7 +163,7 @@ class CleaningPass:
         await history.commit(manifest, self._files)
 
     async def _map_keys(self) -> tuple[KeyMap | None, Offset]:
-        """Return the map, and the offset below which the pass compacts."""
+        """Map each key to its latest offset. Return the map, and the offset below which to compact."""
         offset, end = max(self._history.manifest.compacted, self._start), self._order.compact_below
         if offset >= end:
             return None, max(self._history.manifest.compacted, end)
@@ -175,6 +179,7 @@ class CleaningPass:
         return keys, min(offset, end)
 
     async def _sources(self, end: Offset) -> list[_Source]:
+        """Return the history's files, followed by the segments' uncleaned ranges below `end`."""
         sources = []
         for file in self._files:
             info = file.info
@@ -193,7 +198,7 @@ class CleaningPass:
 
     @property
     def _files(self) -> list[HistoryFile]:
-        """The history's files, except those that went to the tier just before the pass began."""
+        """The history's files, without any that moved to the tier just before the pass began."""
         return [file for file in self._history.files if file.info.end > self._start]
 
     @property
@@ -202,7 +207,7 @@ class CleaningPass:
         return min(wanted, FILE_BYTES_MAX)
 
     def _groups(self, sources: Sequence[_Source]) -> Iterator[list[_Source]]:
-        """Yield runs of sources that are to become one file."""
+        """Yield lists of adjacent source files. Each list is to be merged into one file."""
         group: list[_Source] = []
         size_bytes, file_bytes, age_ms = 0, self._file_bytes, self._settings.file_age_ms
         for source in sources:
@@ -220,7 +225,7 @@ class CleaningPass:
             yield group
 
     async def _is_unchanged(self, group: Sequence[_Source], rules: Rules, mapped: Offset) -> bool:
-        """Return whether the group is one file of the history that loses no record."""
+        """Return whether `group` is a single history file from which no record would be removed."""
         offset, end, *_, file = group[0]
         if len(group) > 1 or file is None:
             return False
@@ -236,7 +241,7 @@ class CleaningPass:
         return reached is not None
 
     async def _rewrite(self, group: Sequence[_Source], rules: Rules) -> list[HistoryFile]:
-        """Write the group's surviving records. They need several files only if they have grown."""
+        """Write the sources' surviving records to a new file, or to several if they have grown."""
         files: list[HistoryFile] = []
         offset, end = max(group[0].base, self._start), group[-1].end
         identity, level = (
@@ -258,6 +263,7 @@ class CleaningPass:
         return files
 
     async def _replace(self, group: Sequence[_Source], new: Sequence[HistoryFile]) -> None:
+        """Commit a manifest that lists the new files, and remove the files that they replace."""
         history, base, end = self._history, group[0].base, group[-1].end
         before = [file for file in self._files if file.info.end <= base]
         after = [file for file in history.files if file.info.base >= end]
@@ -272,7 +278,7 @@ class CleaningPass:
             offset, position, self._read_bytes, self._transactions
         )
         cost, self._read_bytes = cost_bytes(frames), READ_BYTES
-        if cost == len(frames):  # Of compressed frames, one call could not handle more.
+        if cost == len(frames):  # If they were compressed, one call could not handle more.
             allowed_bytes = self._settings.bytes_per_second // READS_PER_SECOND
             self._read_bytes = max(READ_BYTES, min(allowed_bytes, CALL_BYTES))
         await self._pace(cost)

@@ -158,7 +158,7 @@ class GroupFiles:
         self.kick()
 
     def kick(self) -> None:
-        """Start the task if there is work and it is not running."""
+        """Start the task that works on the files, if there is work and the task is not running."""
         if self._working or self._failure is not None or not self._has_work():
             return
         self._working = True
@@ -254,7 +254,7 @@ class GroupFiles:
             self._cut_failed_s = None
 
     async def _job_before_cut(self, deadline_s: float) -> _QueuedJob | None:
-        """Wait for a job that may run before a cut. Return None on timeout or disk failure."""
+        """Wait for a job that may run before the file cut. Return None on timeout or disk failure."""
         while self._failure is None:
             able = [] if self._truncations else [each for each in self._jobs if each.before_cut]
             if able:

@@ -278,6 +278,7 @@ class GroupLog:
     def _append(
         self, write: WriteSequence | None, frames: Sequence[bytes], entries: Sequence[EntryMeta]
     ) -> None:
+        """Append entries that all go to one segment, and submit their write."""
         segments = self.segment_log
         begin = segments.end
         if not entries or entries[0].base != begin.end:
@@ -305,7 +306,7 @@ class GroupLog:
         self._files.appended()
 
     def _erases_from(self, position: Position) -> bool:
-        """Return whether an order at or above the position erases keys."""
+        """Return whether a cleaning order at or above the position erases keys."""
         newer = takewhile(lambda order: order.position >= position, reversed(self.orders))
         return any(order.erasure for order in newer)
 
@@ -459,7 +460,7 @@ class GroupLog:
         self.log_start_committed(self.records.history.manifest.end)
 
     async def release_tiered(self, order: Order, end: Offset) -> None:
-        """Drop the whole files below an offset, which a committed order has in its tier.
+        """Drop the whole local files below `end`, which the committed `order` has moved to the tier.
 
         A checkpoint must cover the order first. Otherwise a crash could leave a log that lacks the
         records and does not know where they are. Raises StorageFailed.
@@ -502,12 +503,12 @@ class GroupLog:
         self._start.checkpointed(captured.end)
 
     def created(self) -> None:
-        """Journal the creation."""
+        """Write the Raft group's creation to the journal."""
         content = group_creation_to_proto(self._creation).SerializeToString(deterministic=True)
         self._journal(FrameKind.CREATED, content)
 
     async def delete(self) -> None:
-        """Journal the deletion, which is durable on return. Raises StorageFailed."""
+        """Write the Raft group's deletion to the journal, durably. Raises StorageFailed."""
         self._journal(FrameKind.DELETED, b"")
         await self.settled()
 
@@ -571,7 +572,7 @@ class GroupLog:
         self._host.changed(self._creation.group_id)
 
     def _want_start(self, start: Position) -> None:
-        """Journal that the log is to begin at `start`."""
+        """Request that the log begin at `start`, and write that request to the journal."""
         term = self.term_at(start)
         invariant(term is not None, "a start lies within the log", start=start, end=self.end.end)
         assert term is not None
@@ -593,6 +594,7 @@ class GroupLog:
         self._note_orders()
 
     def _note_orders(self) -> None:
+        """Notify the cleaner that this log may have work for it, if the log has cleaning orders."""
         if self.orders:
             resources = self._host.segment_logs.resources
             resources.ordered.add(self._creation.group_id, resources.clock.monotonic_ms())

@@ -48,12 +48,15 @@ from streamlog.storage.v1.storage_mapping import log_position_to_proto, segment_
 _WRITE_BYTES: Final = 1 << 20
 
 TakeOver = Callable[[storage_pb2.InstalledLog, SegmentLog, History], Awaitable[None]]
-"""Switches to the copy and journals the INSTALLED frame. It returns when that is durable."""
+"""Switches a log to its installed copy, and returns when the INSTALLED journal frame is durable."""
 
 
 @dataclass(eq=False)
 class StagedInstall:
-    """Implements replication.log.LogInstaller. `begin_install` creates it."""
+    """A copy of a log that is being received into a staging directory.
+
+    It implements replication.log.LogInstaller, and `begin_install` creates it.
+    """
 
     logs: SegmentLogs
     creation: GroupCreation

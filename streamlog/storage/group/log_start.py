@@ -7,8 +7,8 @@
 A truncation lowers the end that the checkpoint is known to cover. The log keeps its old start until
 step 3, so the entries between the two starts can still be read.
 
-A log that is trimmed all the time may always want a start beyond the last checkpoint. It moves to the
-start that this checkpoint has stored instead.
+If a log is trimmed constantly, its requested start may always lie beyond the last checkpoint. The log
+then moves to the start that this checkpoint has stored instead.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ class LogStart:
         self._captured_end = end
         """Like `_checkpointed_end`, but for the checkpoint in progress."""
         self._checkpointed_start = self._captured_start = Position(0)
-        """The starts that those two checkpoints store."""
+        """The log starts that the durable checkpoint and the checkpoint in progress store."""
         self.is_moving = False
         """Whether segments below the start are being removed."""
 
@@ -64,7 +64,7 @@ class LogStart:
         return durable
 
     def truncated(self, end: Position) -> None:
-        """Disregard what checkpoints hold at and above `end`."""
+        """Handle a truncation, after which checkpoints no longer cover the log from `end` on."""
         self._checkpointed_end = min(self._checkpointed_end, end)
         self._captured_end = min(self._captured_end, end)
 
@@ -86,12 +86,12 @@ class LogStart:
         self._checkpointed_start = self._captured_start = Position(0)
 
     def apply_soon(self) -> None:
-        """Move the start in the background, if it may move."""
+        """Move the log's start in the background, if that is safe now."""
         if self._may_move():
             self._host.spawn(self.apply(), f"move the start of group {self._group_id}")
 
     async def apply(self) -> None:
-        """Move the start if it may move."""
+        """Move the log's start and remove the segments below it, if that is safe now."""
         if not self._may_move():
             return
 
@@ -112,6 +112,7 @@ class LogStart:
             return  # The error was already reported. The move is retried after a repair.
 
     def _target(self) -> Position:
+        """Return the requested start if it is durable and checkpointed, else the checkpoint's own."""
         is_covered = self._journalled and self.wanted.end <= self._checkpointed_end
         return self.wanted.end if is_covered else self._checkpointed_start
 

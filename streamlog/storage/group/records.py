@@ -45,10 +45,10 @@ class StoredRecords:
         self.segments = segments
         self.history = history
         self.orders: Sequence[Order] = segments.state.orders
-        """The log's orders, committed or not. The sequence follows the log."""
+        """The log's cleaning orders, committed or not. The list changes with appends and truncations."""
         self._start = start
         self.released = Offset(0)
-        """The offset below which this replica has decided to leave the records to the tier."""
+        """The offset below which this replica drops its local records, because the tier has them."""
 
     @cached_property
     def remote(self) -> TierReader:
@@ -60,7 +60,7 @@ class StoredRecords:
 
     @property
     def last_order(self) -> Order:
-        """The newest order, committed or not."""
+        """The newest cleaning order, committed or not."""
         return self.orders[-1] if self.orders else NO_ORDER
 
     def start(self, raft_start: Position, commit_end: Position) -> tuple[Offset, Offset | None]:
@@ -111,7 +111,7 @@ class StoredRecords:
         return offset >= self.last_order.required_below or self.has_compacted_required
 
     def check_whole(self) -> None:
-        """Report it and raise LogCorrupt if retained records are in neither part."""
+        """Report damage and raise LogCorrupt if records are missing between history and Raft log."""
         order, history = self.last_order, self.history
         raft_start = self.creation.offset_at(self._start.wanted.end)
         if order.owns_start and max(order.needed_from, history.end_offset) < raft_start:
@@ -140,7 +140,10 @@ class StoredRecords:
         return is_rewritten and not has_older_files and not self._start.is_moving
 
     async def extents(self, policy: RetentionPolicy, now_ms: int) -> list[SegmentExtent]:
-        """Describe the files above the tier, by positions, as `SegmentLog.extents` does."""
+        """Describe the files that are not in the tier, for retention. See `SegmentLog.extents`.
+
+        The ends in the result are log positions.
+        """
         if not (raw := await self.segments.extents(policy, now_ms)):
             return []
         manifest, position = self.history.manifest, self.creation.first_position
@@ -163,7 +166,7 @@ class StoredRecords:
 
     @property
     def transactions(self) -> Transactions | None:
-        """The log's transactions, or None if it has never had one. They count below `stable_end`."""
+        """The log's transactions, or None if it has never had one. They are valid below `stable_end`."""
         return self.segments.state.transactions
 
     def holder_of(self, end: Position) -> str:
@@ -199,9 +202,9 @@ class StoredRecords:
     ) -> bytes:
         """Return frames up to about `max_bytes`, beginning with the one that holds the offset.
 
-        `end` bounds what is read from the Raft log, and the batches that `hiding` has as aborted lose
-        their records. The history and the tier have only committed records. Raises LogCorrupt,
-        OffsetOutOfRange, OSError, or what `TierReader` raises.
+        `end` bounds the read from the Raft log. Batches that are aborted according to `hiding` are
+        returned without their records. The history and the tier have only committed records. Raises
+        LogCorrupt, OffsetOutOfRange, OSError, or the errors of `TierReader`.
         """
         if not self.orders or offset >= self.remote_end:
             try:
@@ -228,6 +231,7 @@ class StoredRecords:
             return await file.read(offset, max_bytes)
 
     def _shown(self, frames: bytes, hiding: Transactions | None) -> bytes:
+        """Drop the control entries that take no offset, and empty the aborted batches."""
         frames = with_offsets(frames, self.creation.slot_bits)
         return frames if hiding is None else hiding.hide_aborted(frames)
 
@@ -271,7 +275,7 @@ class StoredRecords:
                 return found
 
     def _within(self, offset: Offset, end: Position) -> Position:
-        """Return a position within the entry that takes this offset, or `end` if that is its own."""
+        """Return a position within the entry that holds `offset`, or `end` if it has that offset."""
         creation = self.creation
         return end if offset == creation.offset_at(end) else creation.last_position(offset)
 
@@ -308,7 +312,7 @@ class StoredRecords:
         return copy
 
     def _order_of_local_start(self) -> Order | None:
-        """Return the order with a tier that has allowed this replica's files to begin where they do."""
+        """Return the tiering order that allowed this replica to drop its files below `local_start`."""
         tiered, start = [each for each in self.orders if each.tier], self.local_start
         if not tiered or tiered[0].start >= start:
             return None

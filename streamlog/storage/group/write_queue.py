@@ -77,7 +77,7 @@ class DirectAppend:
 
 @dataclass(slots=True, eq=False)
 class Write:
-    """One write of a group."""
+    """One write of a Raft group, such as an append, a truncation or a vote, until it is durable."""
 
     sequence: WriteSequence | None
     """The number under which completion is reported, or None if nobody waits for it."""
@@ -171,7 +171,7 @@ class WriteQueue:
 
     @property
     def has_direct_appends(self) -> bool:
-        """Whether `direct_appends` would return any. Other writes wait only behind one of them."""
+        """Whether a direct append is waiting for its fsync. Other writes wait only behind one."""
         return bool(self._waiting)
 
     def direct_appends(self) -> list[Write]:
@@ -231,6 +231,7 @@ class WriteQueue:
                 done.set_exception(error)
 
     def _release(self) -> None:
+        """Pass the waiting writes to the journal, up to the first unfinished direct append."""
         while self._waiting and self._waiting[0].direct is None:
             write = self._waiting.pop(0)
             if write.frames:

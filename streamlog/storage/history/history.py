@@ -51,7 +51,10 @@ class HistoryClosed(ReplicationError):
 
 @dataclass(frozen=True, slots=True)
 class Manifest:
-    """The content of a history. `HistoryManifest` in storage.proto describes the fields."""
+    """The list of a history's files, and its bounds.
+
+    The message `HistoryManifest` in storage.proto describes the fields.
+    """
 
     start: Offset = Offset(0)
     end: Position = Position(0)
@@ -111,7 +114,10 @@ _EMPTY: Final = Manifest()
 
 
 class History:
-    """The history of one generation of one log. Only one task at a time may change it."""
+    """The cleaned records that replace the beginning of one generation of a Raft log.
+
+    Only one task at a time may change a history.
+    """
 
     def __init__(
         self,
@@ -206,9 +212,10 @@ class History:
                 raise failure from error
 
     def new_file(self, base: Offset, created_at_ms: int) -> FileWriter:
-        """Begin a file, which `remove_unlisted` removes unless it is committed before.
+        """Begin a new history file, and return its writer.
 
-        Its methods must be called within `changing`.
+        Unless a `commit` lists the file first, `remove_unlisted` removes it. The writer's methods must be
+        called within `changing`.
         """
         self._serial += 1
         writer = FileWriter(self._directory(self._serial), self._serial, base, created_at_ms)
@@ -216,7 +223,7 @@ class History:
         return writer
 
     async def commit(self, manifest: Manifest, files: Sequence[HistoryFile]) -> None:
-        """Durably replace the manifest by one that lists `files` and is otherwise `manifest`."""
+        """Durably replace the stored manifest with `manifest`, changed to list `files`."""
         manifest, disk = (
             replace(manifest, files=tuple(file.info for file in files)),
             self._logs.disk,

@@ -24,7 +24,10 @@ from streamlog.storage.segments.orders import NO_ORDER, Order
 
 
 class OutgoingHistory:
-    """Implements replication.log.HistoryCopy, for the history as it is when this is created."""
+    """A history as it was when a snapshot install began to send it.
+
+    It implements replication.log.HistoryCopy.
+    """
 
     def __init__(
         self, history: History, start: LogPosition, end_min: Position, local_start: Offset
@@ -66,7 +69,7 @@ class OutgoingHistory:
 
 
 class IncomingHistory:
-    """Writes a received history into an empty one."""
+    """Writes the history that a snapshot install receives into a new, empty history."""
 
     def __init__(self, history: History, manifest: bytes) -> None:
         """`manifest` is empty if the sender has no history. Raises LogCorrupt."""
@@ -109,7 +112,7 @@ class IncomingHistory:
             raise self._mismatch(error.detail) from error
 
     def is_ordered_by(self, orders: Sequence[Order]) -> bool:
-        """Return whether a log with these orders knows that it has this history, and its tier."""
+        """Return whether these cleaning orders account for the received history and its tier."""
         last, manifest = orders[-1] if orders else NO_ORDER, self._manifest
         return last.rewrite_below >= manifest.end and last.needed_from >= manifest.local_start
 

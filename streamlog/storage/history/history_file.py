@@ -68,7 +68,7 @@ class FileDirectory(SegmentDirectory):
 
 
 class HistoryFile:
-    """A complete file. `log` reads it, and checks every byte as for any segment."""
+    """A completely written file of a history. `log` reads it, with the same checks as for a segment."""
 
     def __init__(self, directory: FileDirectory, info: FileInfo) -> None:
         self.directory = directory
@@ -140,8 +140,8 @@ class FileWriter:
     async def finish(self, first_tombstone: Offset | None, newest_ms: int) -> HistoryFile:
         """Make the file and its indexes durable within its directory. Raises OSError.
 
-        `newest_ms` is the largest timestamp of the files that went into this one. Retention goes by
-        it, so that the start passes no offset sooner than it would have without the cleaning.
+        `newest_ms` is the largest timestamp of the files that went into this one. Retention uses it, so
+        that no record expires sooner than it would have without the cleaning.
         """
         segment = self._segment
         segment.seal()

@@ -54,7 +54,7 @@ class _Merged:
     flags: int = 0
     was_compressed: bool = False
     parts: list[bytes] = field(default_factory=list)
-    """Together they are the serialized RecordSet."""
+    """Serialized records. Their concatenation is the batch's RecordSet."""
     count: int = 0
     size_bytes: int = 0
     max_timestamp_ms: int = NO_TIMESTAMP
@@ -95,9 +95,9 @@ class Rewriter:
         self.first_tombstone: Offset | None = None
 
     def feed(self, frames: bytes) -> bytes:
-        """Sieve the first frames, of which the first holds `end`, and return the completed frames.
+        """Filter the leading frames by the rules, and return the output frames that are now complete.
 
-        Raises MalformedPayload.
+        The first of `frames` must hold the offset `end`. Raises MalformedPayload.
         """
         if self._feed_compiled(frames):
             return self._taken()
@@ -196,7 +196,7 @@ class Rewriter:
         self._term = header.term
 
     def _close(self, end: Offset, term: int) -> None:
-        """Complete the frames up to `end`. Batches without records cover what the merged one cannot."""
+        """Emit frames up to `end`. Empty batches cover any offsets that the merged batch cannot span."""
         while self._base < end:
             span = min(end - self._base, SPAN_MAX)
             self._frames.append(self._draft(span).frame(self._base, self._term or term))

@@ -36,7 +36,7 @@ from streamlog.storage.segments.orders import Erasure
 from streamlog.v1.record_pb2 import Record
 
 CALL_BYTES: Final = 1 << 20
-"""One call stops after the batch with which it has handled this many uncompressed bytes."""
+"""One call on the worker stops after the batch that brings it to this many uncompressed bytes."""
 KEY_BYTES: Final = 130
 """The memory that a key takes in a KeyMap without the compiled code."""
 LOAD_MAX: Final = 0.9
@@ -53,9 +53,9 @@ def first_batches(frames: bytes) -> Iterator[tuple[BatchHeader, bytes]]:
 
 
 def cost_bytes(frames: bytes) -> int:
-    """Return what one call with these frames counts against the cleaner's rate.
+    """Return the number of bytes that processing these frames counts against the cleaner's rate limit.
 
-    That is the uncompressed size of the frames that it handles, because the CPU time follows it.
+    That is the uncompressed size of the frames that one call handles, because CPU time depends on it.
     It is at least the stored size of all frames, which had to be read.
     """
     codec = compiled_sieve.codec
@@ -130,10 +130,10 @@ class KeyMap:
         """The memory that the table has reserved."""
         self.table = self._new_table(self._capacity)
         self.is_full = False
-        """Whether the last call took no batch for lack of room. An empty map takes any batch."""
+        """Whether the last `add` had no room for its first batch. An empty map accepts any batch."""
 
     def add(self, frames: bytes, offset: Offset) -> Offset:
-        """Add the keys of the first frames, of which the first holds `offset`.
+        """Add the keys of the leading frames to the map. The first frame must hold `offset`.
 
         Return the offset after the last frame that was added. Raises MalformedPayload.
         """
@@ -178,7 +178,7 @@ class KeyMap:
 
 @dataclass(frozen=True)
 class Rules:
-    """Says which records a cleaning removes. A record without a key goes only by the start."""
+    """Decides which records a cleaning removes. A record without a key is removed only below `start`."""
 
     start: Offset
     keys: KeyMap | None = None
@@ -209,7 +209,7 @@ class Rules:
         return not any(offset < below and erasure.covers(key) for below, erasure in self.erasures)
 
     def survives_to(self, frames: bytes) -> Offset | None:
-        """Return the end of the first frames if they lose no record, and otherwise None.
+        """Return the end offset of the leading frames if all their records are kept, and otherwise None.
 
         Raises MalformedPayload.
         """

@@ -46,7 +46,7 @@ class _LiveFile:
 
 
 class FileSupply:
-    """Keeps a journal supplied with files."""
+    """Creates, recycles, zeroes and removes a journal's files, and keeps a spare one ready."""
 
     def __init__(
         self,

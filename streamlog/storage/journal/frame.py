@@ -79,7 +79,7 @@ class FrameHeader:
 
 @value_object
 class Mark:
-    """Content of a MARK frame: the head of one flush."""
+    """The content of a MARK frame, with which every flush begins."""
 
     durable_lsn: int
     flush_bytes: int

@@ -255,7 +255,10 @@ class Journal:
         return self._pending[-1] if self._pending else None
 
     def switch_file(self) -> None:
-        """Write the next flush, if only a MARK, to the spare, although the current file has room."""
+        """Make the next flush go to the spare file, even if the current file has room.
+
+        If no frames are pending, that flush holds only a MARK.
+        """
         self._switch_due = self._mark_due = True
         self._wake.notify()
 
@@ -276,7 +279,7 @@ class Journal:
             self._fail(error)
 
     async def _flush(self) -> None:
-        """Write one flush: as many pending frames as fit, at least a MARK."""
+        """Write and fsync a MARK frame, followed by as many pending frames as fit."""
         self._mark_due = False
         if self._idle_timer is not None:
             self._idle_timer.cancel()

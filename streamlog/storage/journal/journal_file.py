@@ -29,7 +29,7 @@ _SYNC_BYTES: Final = 4 << 20
 """Zeros are fsynced in portions of this size, so that a flush never queues behind a whole file."""
 
 Pace = Callable[[File], Awaitable[None]]
-"""It is awaited between two writes of zeros to the file, and may slow them down."""
+"""A callback that is awaited between two writes of zeros to a file, and may slow them down."""
 
 
 @dataclass(frozen=True, slots=True)

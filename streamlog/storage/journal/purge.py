@@ -41,7 +41,7 @@ _LOG = logging.getLogger(__name__)
 
 
 class JournalPurger:
-    """Owns the task that purges the journal."""
+    """Runs the background task that overwrites old journal frames, which may hold deleted records."""
 
     def __init__(
         self,
@@ -95,9 +95,9 @@ class JournalPurger:
                 self._task.cancel()
 
     def request(self, topic_id: int | None) -> None:
-        """Purge as soon as one interval has passed since the last purge.
+        """Request a purge, which begins once one interval has passed since the last purge.
 
-        `topic_id` says whose records must go, for `is_owed`. None stands for any topic.
+        `topic_id` names the topic whose records must be removed, for `is_owed`. None means any topic.
         """
         self._next_topics[topic_id] = None
         self._requested.set()

@@ -44,7 +44,7 @@ _WINDOW_BYTES: Final = 256 << 10
 
 @dataclass(frozen=True, slots=True)
 class ScannedFrame:
-    """A frame and where its content lies."""
+    """A journal frame that passed its checks, with the location of its content."""
 
     header: FrameHeader
     content: bytes
@@ -213,6 +213,7 @@ class JournalScan:
         return flush.frames
 
     def _note_unproven(self, flush: _Flush) -> None:
+        """Remember this flush as possibly not durable, and forget the flushes that its MARK covers."""
         durable_lsn = flush.mark.durable_lsn
         self.unproven = [place for place in self.unproven if place.last_lsn > durable_lsn]
         self.unproven.append(

@@ -109,7 +109,7 @@ class Recovered:
     journal_has_gaps: bool
     """The initial value of `DamageReports.journal_has_gaps`."""
     heard: Mapping[NodeId, HeardJournal]
-    """The last reports of other nodes about their journals."""
+    """How far each other node last reported its journal to be durable."""
     damaged_checkpoints: Sequence[str]
     replayed_frames: int
 
@@ -257,9 +257,9 @@ class Recovery:
     async def _rewrite_unproven(
         self, loaded: checkpoint.LoadedCheckpoint, scan: JournalScan
     ) -> int:
-        """Rewrite whatever may exist only in the page cache, before recovery acts on it.
+        """Durably rewrite the flushes and the checkpoint that may exist only in the page cache.
 
-        Return the newest checkpoint generation.
+        This must happen before recovery acts on them. Return the newest checkpoint generation.
         """
         for place in scan.unproven:
             data = await self._files.read(place.file_sequence, place.position, place.length)

@@ -82,7 +82,7 @@ class Piece:
 
     @property
     def kept_end(self) -> Position:
-        """Exclusive end of what is left."""
+        """The exclusive end of the entries that no later truncation removed."""
         return self.end.end if self.keep_below is None else self.keep_below
 
 
@@ -98,14 +98,14 @@ class GroupReplay:
         self.hard_state = HardState(Term(0), None)
         self.start = NOTHING
         self.starts = [NOTHING]
-        """Every start since the checkpoint."""
+        """Every position at which the log has started since the checkpoint."""
         self.memberships: MembershipsAt = ((Position(0), creation.membership),)
         self.log_starts: LogStartsAt = ()
         """Entries that move the log's start and may not have taken effect yet."""
         self.durable = NO_SEGMENTS
         """The end that is known to be in the files, from the checkpoint or a later reference."""
         self.trusted = Position(0)
-        """The minimum of the end of `durable` and of every later truncation."""
+        """The end of the valid data in the segment files: `durable`, lowered by later truncations."""
         self.terms: Sequence[tuple[Term, Position]] = ()
         """First offset of each term, from the checkpoint's start to `terms_end`."""
         self.terms_end = Position(0)

@@ -101,7 +101,7 @@ class FileCache:
             await self._close(entry)
 
     async def forget_directory(self, directory: str) -> None:
-        """Close the files of a directory that are about to be removed or replaced, or were."""
+        """Close the files of a directory that is being, or has been, removed or replaced."""
         known = dict.fromkeys((*self._entries, *self._opening))
         for path in [path for path in known if path.startswith(f"{directory}/")]:
             await self.forget(path)

@@ -111,7 +111,7 @@ async def _restore_state(log: SegmentLog, bases: list[int], checkpoint: SegmentC
 async def _open_segments(
     log: SegmentLog, bases: list[int], checkpoint: SegmentCheckpoint, known_to: int
 ) -> None:
-    """Scan what the state does not cover, and the last segment."""
+    """Add the segments to the log. Scan the last one, and any that the saved state does not cover."""
     directory = log.directory
     for base, end in zip(bases, [*bases[1:], checkpoint.end.end], strict=False):
         if end <= known_to and base != bases[-1]:

@@ -48,8 +48,11 @@ PRODUCER_BATCHES_MAX: Final = 5
 PRODUCERS_MAX: Final = 2_000
 """The number of idempotent producers that a log remembers."""
 TRIMS_MAX: Final = 64
-"""The number of orders that a log remembers if they only move its start. Each supersedes the one
-before it, and a leader gives one at a time, so a truncation does not need the older ones."""
+"""The number of cleaning orders that a log remembers if they only move its start.
+
+Each supersedes the previous one, and a leader issues one at a time, so a truncation does not need the
+older ones.
+"""
 SEQUENCE_COUNT: Final = 1 << 31
 """Sequence numbers wrap from 2^31 - 1 to 0."""
 
@@ -94,12 +97,15 @@ class StateUndo(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Fresh:
-    """The batch is the producer's next one and should be appended."""
+    """The result of a sequence check for a producer's next batch, which should be appended."""
 
 
 @dataclass(frozen=True, slots=True)
 class Duplicate:
-    """The batch is already in the log, possibly uncommitted. Both offsets are inclusive."""
+    """The result of a sequence check for a batch that is already in the log, possibly uncommitted.
+
+    Both offsets are inclusive.
+    """
 
     base_offset: int
     last_offset: int
@@ -167,7 +173,7 @@ class LogState:
         transactions: Transactions | None = None,
     ) -> None:
         self.transactions = transactions
-        """None if the log has never had a transaction. Anything else counts only if `exact`."""
+        """The transactions, or None if the log never had one. They are valid only if `exact`."""
         self.orders = list(orders)
         """The cleaning orders, oldest first. The list is changed in place, and is always exact."""
         self._terms = [term for term, _ in terms]
@@ -177,7 +183,10 @@ class LogState:
         self._order_lost = bool(producers)
         self._data_end = data_end
         self.exact = True
-        """False from a truncation too deep to undo until `adopt`. The terms are always exact."""
+        """Whether the whole state is known. The terms and the orders always are.
+
+        It is False from a truncation that is too deep to undo until `adopt` is called.
+        """
 
     @property
     def last_term(self) -> int:
@@ -321,7 +330,7 @@ class LogState:
         return bisect_left(self.orders, position, key=lambda order: order.position)
 
     def forget(self) -> None:
-        """Forget all but the terms and orders: a truncation was too deep to undo."""
+        """Discard everything but the terms and orders, because a truncation was too deep to undo."""
         self._producers = {}
         self.exact = False
 

@@ -116,7 +116,10 @@ class LogTail:
         return run
 
     def mark_written(self, run: Sequence[TailFrame], kept_bytes: int | None = None) -> None:
-        """Note that a run from `next_run` is in its file, and keep at most this much of such frames."""
+        """Record that the frames from `next_run` are now in their file.
+
+        If `kept_bytes` is given, drop the oldest written frames until at most that many bytes remain.
+        """
         invariant(
             self._frames[self._written : self._written + len(run)] == list(run),
             "runs are written in order",

@@ -24,9 +24,9 @@ from streamlog.v1 import batch_pb2
 
 
 class Mark(NamedTuple):
-    """An offset up to which compaction was ordered, and since when (Unix milliseconds).
+    """An offset up to which compaction was ordered, with the time of that order in Unix milliseconds.
 
-    Once the offset is required of all replicas, the time is that at which it became so.
+    Once all replicas are required to compact up to the offset, `since_ms` is when that requirement began.
     """
 
     offset: Offset
@@ -51,7 +51,7 @@ class Erasure:
 
 
 class Stamp(NamedTuple):
-    """Identifies one attempt to change a tier. It is part of the name of all that the attempt writes."""
+    """Identifies one attempt to change a tier. It is in the name of each object that is written."""
 
     term: int
     serial: int
@@ -74,7 +74,7 @@ class Tier:
     erasing_from: Offset = Offset(0)
 
     def to_proto(self) -> storage_pb2.Tier:
-        """Return the stored form."""
+        """Convert the tier to its protobuf message."""
         return storage_pb2.Tier(
             **self.stamp._asdict(),
             end_offset=self.end,
@@ -90,7 +90,7 @@ class Tier:
 
     @classmethod
     def from_proto(cls, message: storage_pb2.Tier) -> Tier:
-        """Read the stored form."""
+        """Build a tier from its protobuf message."""
         return cls(
             Stamp(message.term, message.serial, message.attempt),
             Offset(message.end_offset),
@@ -107,7 +107,10 @@ class Tier:
 
 @dataclass(frozen=True, slots=True)
 class Order:
-    """One cleaning order. `CleaningOrder` in storage.proto describes the fields."""
+    """A cleaning order: a control entry that tells the replicas which records to remove or rewrite.
+
+    The message `CleaningOrder` in storage.proto describes the fields.
+    """
 
     position: Position = Position(0)
     start: Offset = Offset(0)
@@ -123,7 +126,7 @@ class Order:
 
     @property
     def owns_start(self) -> bool:
-        """Whether records may lie below the Raft log, so that only orders say where they start."""
+        """Whether cleaning orders define the partition's start, as records may lie below the Raft log."""
         return self.rewrite_below > 0 or self.tier is not None
 
     @property
@@ -187,7 +190,7 @@ def order_in(header: BatchHeader, buffer: bytes, at: int) -> Order | None:
 
 
 def runs_between_segments(frames: Sequence[bytes], entries: Sequence[EntryMeta]) -> list[slice]:
-    """Divide consecutive frames so that each one that `begins_segment` is the first of its run."""
+    """Return slices of the frames, split before each frame that must begin a new segment."""
     cuts = [
         at for at in range(1, len(frames)) if entries[at].control and begins_segment(frames[at])
     ]
@@ -205,7 +208,7 @@ def begins_segment(frame: bytes) -> bool:
 
 
 def committed_order(orders: Sequence[Order], commit_end: Position) -> Order:
-    """Return the newest of a log's orders that lies below `commit_end`."""
+    """Return the newest of a log's cleaning orders that lies below `commit_end`."""
     for order in reversed(orders):
         if order.position < commit_end:
             return order
@@ -213,14 +216,14 @@ def committed_order(orders: Sequence[Order], commit_end: Position) -> Order:
 
 
 def unerased_in_tier(orders: Sequence[Order]) -> list[Order]:
-    """Return the erasures that, according to the last order, are not carried out in the store yet."""
+    """Return the erasure orders that, according to the last order, the tier has yet to apply."""
     if not orders or (tier := orders[-1].tier) is None:
         return []
     return [o for o in orders if o.erasure and o.tier and o.position > tier.erased_through]
 
 
 class OrderedLogs:
-    """Tells a node's cleaner which logs have received an order, or were opened with one."""
+    """The logs that a node's cleaner must visit, because they received or were opened with an order."""
 
     def __init__(self) -> None:
         self.since_ms: dict[GroupId, float] = {}
@@ -233,11 +236,11 @@ class OrderedLogs:
         self._added.set()
 
     async def wait(self) -> None:
-        """Wait until `take` has something to return."""
+        """Wait until a log has been added since the last `take`."""
         await self._added.wait()
 
     def take(self) -> dict[GroupId, float]:
-        """Return the logs that were added since the last call, as `since_ms` has them."""
+        """Remove and return the logs that were added since the last call, each with its `since_ms`."""
         taken, self.since_ms = self.since_ms, {}
         self._added.clear()
         return taken

@@ -32,7 +32,7 @@ class SavedStates:
         self._pending[frozen.end_offset] = frozen
 
     def found(self, end: int) -> None:
-        """Note a file that recovery found."""
+        """Register a `.state` file that recovery found on the disk."""
         self._saved[end] = None
 
     def truncate(self, end: int) -> None:
@@ -72,7 +72,10 @@ class SavedStates:
         return None
 
     async def delete_below(self, first: int, former_start: int) -> None:
-        """Remove the states below either position, except the one at `first`. Raises OSError."""
+        """Remove the saved states below `first` or `former_start`, except the one at `first`.
+
+        Raises OSError.
+        """
         for end in [e for e in self._saved if e < first or first < e < former_start]:
             self._saved.pop(end, None)
             await self._directory.remove(file_name(end, STATE))

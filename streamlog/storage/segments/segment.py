@@ -66,7 +66,7 @@ _LOST_ERRNOS: Final = frozenset((errno.EIO, errno.ENOENT))
 Copy = tuple[tuple[EntryMeta, ...], bytes]
 """Entries whose checksums were checked, and their frames."""
 FetchCopy = Callable[[Position, Position], Awaitable[Copy]]
-"""Fetches at least one frame, from the first offset up to at most the second."""
+"""Fetches frames from another replica: at least one, from the first offset up to at most the second."""
 
 
 @dataclass(slots=True, eq=False)
@@ -82,7 +82,7 @@ class Segment:
     directory: SegmentDirectory
     base: int
     end: int
-    """Exclusive."""
+    """The exclusive end offset."""
     size: int
     """Position at which the last frame ends."""
     created_at_ms: int
@@ -96,7 +96,7 @@ class Segment:
     cut_to: int | None = None
     """The file must be cut to this size before anything is written to it."""
     last_timestamp_ms: int | None = None
-    """Largest timestamp of a sealed segment whose index is not in memory; None: not known."""
+    """The largest timestamp of a sealed segment whose index is not in memory, or None if unknown."""
 
     @classmethod
     def create(cls, directory: SegmentDirectory, base: int) -> Segment:
@@ -308,7 +308,7 @@ class Segment:
             self.cut_to = self.size if self.cut_to is None else min(self.cut_to, self.size)
 
     async def cut(self, size: int) -> None:
-        """Cut the file. Raises OSError."""
+        """Truncate the segment's file to `size` bytes. Raises OSError."""
         directory = self.directory
         async with directory.resources.files.use(directory.path_of(self.base), write=True) as file:
             await file.truncate(size)

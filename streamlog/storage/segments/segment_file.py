@@ -45,7 +45,7 @@ class SegmentIdentity:
     """Identifies the log that a segment file belongs to."""
 
     cluster_id: int
-    """128 bits."""
+    """The cluster's 128-bit id."""
     topic_id: int
     """The topic's id, or the Raft group's id for logs outside topics."""
     partition: int
@@ -120,7 +120,7 @@ def decode_segment_info(path: str, data: bytes) -> SegmentInfo:
 
 
 def check_identity(path: str, info: SegmentInfo, identity: SegmentIdentity, base: int) -> None:
-    """Raise DamagedFile unless the file is the one that its name and directory say."""
+    """Raise DamagedFile unless the file's header matches the expected log and base offset."""
     if info.identity != identity:
         raise DamagedFile(path, f"belongs to {info.identity}, not to {identity}")
     if info.base_offset != base:

@@ -41,7 +41,7 @@ from streamlog.storage.sealed_file import DamagedFile, UnknownVersion, read_seal
 
 INDEX_VERSION: Final = 1
 NO_TIMESTAMP: Final = -(1 << 63)
-"""Largest timestamp of a segment without data batches."""
+"""The value that stands for the largest timestamp of a segment without data batches."""
 
 INDEX_HEAD_BYTES: Final = 40
 OFFSET_INDEX_MAGIC: Final = b"SLOFFIDX"

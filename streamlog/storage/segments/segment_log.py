@@ -73,7 +73,7 @@ class SegmentLog:
         self._trim_ends: list[int] = []
         """The ends of the segments that trims have closed."""
         self._appended_end: LogPosition | None = None
-        """The end that the last append left, or None if there was none since a truncation."""
+        """The log's end after the last append, or None if nothing was appended since a truncation."""
         self._lowest_cut: SegmentCheckpoint | None = None
         """The lowest truncation since the latest `checkpoint` call began."""
         self._write_limit = 0
@@ -191,9 +191,9 @@ class SegmentLog:
     def append(self, frames: Sequence[bytes], entries: Sequence[EntryMeta]) -> SegmentPlace:
         """Append frames in memory, where they are readable at once. They all go to one segment.
 
-        An entry that moves the log's start begins a new segment, so that every replica can remove
-        the files of the deleted records in the same way, up to TRIM_SEGMENTS_MAX. A first frame that
-        `orders.begins_segment` always begins one.
+        An entry that moves the log's start begins a new segment, up to TRIM_SEGMENTS_MAX, so that every
+        replica can remove the files of the deleted records in the same way. A first frame for which
+        `orders.begins_segment` is true always begins a new segment.
         """
         total = sum(map(len, frames))
         moves_start = bool(entries) and entries[0].control and begins_segment(frames[0])
@@ -286,7 +286,7 @@ class SegmentLog:
     # Truncation.
 
     def truncate(self, end: Position) -> None:
-        """Forget [end, ...) in memory: reads and appends see it at once."""
+        """Drop the entries from `end` on, in memory. Reads and appends see the truncation at once."""
         invariant(
             self.start.end <= end <= self.active.end,
             "a log is truncated between its start and its end",
@@ -352,7 +352,7 @@ class SegmentLog:
             await self._rebuild_state(moment)
 
     async def _rebuild_state(self, moment: int) -> None:
-        """Rebuild the producer table, unless the truncation count no longer equals `moment`."""
+        """Rebuild the producer table, unless another truncation has happened meanwhile."""
         directory = self.directory
         if directory.truncations != moment:
             return

@@ -43,7 +43,7 @@ HISTORY_SUFFIX: Final = ".history"
 
 @dataclass(frozen=True, slots=True)
 class SegmentLogs:
-    """Makes and opens segment logs."""
+    """Creates and opens the segment logs of a node, with the resources that they share."""
 
     resources: SegmentResources
     cluster_id: int

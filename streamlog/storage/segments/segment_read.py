@@ -31,8 +31,9 @@ from streamlog.model.batch import (
 from streamlog.storage.segments.segment_index import SegmentIndex
 
 CheckPlace: TypeAlias = Callable[[BatchHeader, int, int], None]
-"""Takes a header, its expected offset and its byte position. Raises CorruptFrame at that position
-unless the frame is the log's entry at that offset.
+"""A check that a frame is the log's entry at the expected offset.
+
+It takes the header, that offset and the frame's byte position, and raises CorruptFrame at that position.
 """
 
 
@@ -133,6 +134,7 @@ def _from_frame_of(data: bytes, start: int) -> bytes:
 
 
 def _cut(data: bytes, start: int, end: int, max_bytes: int) -> bytes:
+    """Return the frames from the one that holds `start` up to `end`, limited to about `max_bytes`."""
     begin, at, size = -1, 0, len(data)
     while at < size:
         length, base, frame_end = read_positions(data, at)

@@ -35,7 +35,7 @@ class SegmentSettings:
     index_interval_bytes: int = INDEX_INTERVAL_BYTES_DEFAULT
     """Longest range of an index that holds more than one frame."""
     tail_bytes: int | None = None
-    """The most that stays in memory after it is written. With None, only the node's budget applies."""
+    """The most written bytes that stay in memory. With None, only the node's budget applies."""
 
 
 SettingsSource = Callable[[], SegmentSettings]

@@ -19,7 +19,7 @@ from streamlog.model.sparse import is_sparse
 from streamlog.storage.segments.segment_log import SegmentLog
 
 LOOKUP_BYTES: Final = 64 * 1024
-"""Bytes of one read."""
+"""The size of each read during a search."""
 
 
 async def find_timestamp(
@@ -85,7 +85,7 @@ async def find_record(
 async def find_in_frames(
     log: SegmentLog, frames: bytes, offset: Offset, timestamp_ms: int | None
 ) -> tuple[Offset, int] | None:
-    """Do what `find_record` does, from an offset on, in frames that have left the log."""
+    """Search like `find_record`, from `offset` on, but in frames that are no longer part of the log."""
     for at, header in iterate_frames(frames):
         is_early = timestamp_ms is not None and header.max_timestamp_ms < timestamp_ms
         if header.control or not header.record_count or is_early or header.end_offset <= offset:

@@ -29,7 +29,7 @@ class OpenTransaction(NamedTuple):
     producer_id: int
     epoch: int
     serial: int
-    """The number of the transaction among those of its transactional id."""
+    """The transaction's sequence number within its transactional id."""
     transactional_id: str
     position: Position
     """The position of the begin entry."""
@@ -61,7 +61,7 @@ class Transactions:
         return next(iter(self.open.values()), None)
 
     def after(self, record: batch_pb2.ControlRecord, header: BatchHeader) -> Transactions:
-        """Return the state after a begin entry or a marker."""
+        """Return the transactions as they are after this begin entry or marker is applied."""
         position = Position(header.positions()[0])
         if record.type == batch_pb2.CONTROL_TYPE_TRANSACTION_BEGIN:
             begin = batch_pb2.TransactionBegin.FromString(record.body)
@@ -96,7 +96,7 @@ class Transactions:
         return (each.end for ranges in self.aborted.values() for each in ranges)
 
     def hide_aborted(self, frames: bytes) -> bytes:
-        """Replace each aborted batch among frames of the Raft log by one without records."""
+        """Return frames of the Raft log, with each aborted batch replaced by a batch without records."""
         pieces: list[bytes] = []
         copied = 0
         for at, header in iterate_frames(frames):
@@ -111,7 +111,7 @@ class Transactions:
         return b"".join((*pieces, frames[copied:])) if pieces else frames
 
     def save(self, message: batch_pb2.TransactionTable) -> None:
-        """Fill in the stored form."""
+        """Write the transactions into the protobuf message."""
         message.SetInParent()
         for each in self.open.values():
             begin = batch_pb2.TransactionBegin(
@@ -127,7 +127,7 @@ class Transactions:
 
     @classmethod
     def restore(cls, message: batch_pb2.TransactionTable) -> Transactions:
-        """Read the stored form."""
+        """Build the transactions from their protobuf message."""
         still_open = {
             each.begin.producer_id: _opened(each.begin, Position(each.position), each.began_at_ms)
             for each in message.open

@@ -6,7 +6,7 @@ order names the catalog, so all replicas share one tier.
 | module | what it does |
 |---|---|
 | `formats` | Encodes and names the objects and the catalog. It does no I/O. |
-| `blocks` | Cuts and erases from the frames of one block. It does no I/O either. |
+| `blocks` | Slices one block and removes records from it. It does no I/O either. |
 | `folder` | Reads and writes one partition's objects, and checks every byte. |
 | `cache` | Loads and caches pieces of objects for all readers of a node. |
 | `reader` | Reads one partition's tier by offset and by time. |

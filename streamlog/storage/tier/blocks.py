@@ -1,4 +1,7 @@
-"""Cuts and erases from a block, which is a run of checked, contiguous frames. It does no I/O."""
+"""Slices blocks and removes records from them, without I/O.
+
+A block is a run of checked, contiguous frames within an object of the tier.
+"""
 
 from __future__ import annotations
 
@@ -13,7 +16,7 @@ from streamlog.storage.segments.orders import Order
 from streamlog.storage.segments.segment_file import SegmentIdentity
 
 BLOCK_BYTES: Final = 1 << 20
-"""The usual size of a block, which is the least that is read from the store."""
+"""The usual size of a block, which is the smallest unit that is read from the object store."""
 
 
 def frames_from(frames: bytes, offset: int, max_bytes: int) -> bytes:

@@ -1,4 +1,4 @@
-"""Loads and caches catalogs, indexes and blocks for all readers of a node.
+"""Loads and caches *pieces* of tiers (catalogs, indexes and blocks) for all readers of a node.
 
 A load belongs to the cache and not to the reader that asked for it. A reader therefore holds no
 budget while it waits, and a request that times out leaves the result for the next one.
@@ -22,22 +22,25 @@ from streamlog.storage.tier.folder import TierStore
 
 LOADS_MAX: Final = 24
 AHEAD_LOADS_MAX: Final = 16
-"""Reading ahead stops at this many pieces, which leaves room for those that readers wait for."""
+"""Read-ahead stops at this many concurrent loads, which leaves room for loads that readers wait for."""
 FAILURE_S: Final = 1.0
 """For this long, readers get the error of a failed load instead of starting another."""
 ROUND_S: Final = 10.0
-"""The cache is emptied when nobody has used it for a whole round of this length."""
+"""The cache is emptied when nobody has used it for a whole interval of this length."""
 PIECE_BYTES_MIN: Final = 1 << 10
 
 _PieceT = TypeVar("_PieceT")
 
 
 class NotLoaded(Exception):
-    """The piece whose key is the argument is not in the cache yet. See `RemoteCache.on_loaded`."""
+    """A catalog, index or block is not in the cache yet.
+
+    The exception's argument is the cache key. See `RemoteCache.on_loaded`.
+    """
 
 
 class _Shelf:
-    """Pieces with their sizes, of which the least recently used is dropped first."""
+    """Cached values with their sizes. The least recently used value is evicted first."""
 
     def __init__(self, limit_bytes: int) -> None:
         self.limit_bytes, self.used_bytes = limit_bytes, 0
@@ -55,7 +58,7 @@ class _Shelf:
 
 
 class RemoteCache:
-    """The pieces of objects that a node has in memory, and the loads that it runs."""
+    """A node's cache of catalogs, indexes and blocks from the object store, and their running loads."""
 
     def __init__(self, store: TierStore, limit_bytes: int) -> None:
         self.store = store
@@ -68,7 +71,7 @@ class RemoteCache:
         self._waiters: dict[Hashable, dict[Callable[[], None], None]] = {}
         self._without_room: dict[Callable[[], None], None] = {}
         self._readers: dict[Hashable, None] = {}
-        """The partitions that were read in this round."""
+        """The partitions that were read since the last check for idleness."""
         self._is_used = False
         self._timer: asyncio.TimerHandle | None = None
         # Only a defect can escape a load, and the owner then ends the node.
@@ -82,9 +85,9 @@ class RemoteCache:
     def get(
         self, key: Hashable, load: Callable[[], Awaitable[tuple[_PieceT, int]]], blocks: int = 1
     ) -> _PieceT:
-        """Return a piece, or begin to load it and raise NotLoaded. Raises StoreFailed.
+        """Return a cached value, or begin to load it and raise NotLoaded. Raises StoreFailed.
 
-        `load` returns the piece and its size in memory.
+        `load` returns the value and its size in memory.
         """
         self._is_used = True
         for shelf in (self._lists, self._blocks):
@@ -99,7 +102,7 @@ class RemoteCache:
         raise NotLoaded(key)
 
     def on_loaded(self, lack: NotLoaded, wake: Callable[[], None]) -> None:
-        """Call `wake` once, when the piece's load has ended or there is room to begin it."""
+        """Call `wake` once, when the missing value's load has ended or there is room to begin it."""
         (key,) = lack.args
         waiters = self._waiters.setdefault(key, {}) if key in self._loads else self._without_room
         waiters[wake] = None
@@ -116,7 +119,7 @@ class RemoteCache:
     def load_ahead(
         self, keys: Sequence[Hashable], load: Callable[[], Awaitable[list[bytes]]]
     ) -> None:
-        """Begin to load several lacking blocks together, if there is room."""
+        """Begin to load several uncached blocks with one request, unless too many loads are running."""
 
         async def work() -> None:
             with suppress(StoreFailed):  # A reader that gets there asks for its own block.

@@ -57,7 +57,7 @@ class TierStore:
 
     @asynccontextmanager
     async def request(self) -> AsyncIterator[ObjectStore]:
-        """Give the store to a `with` block that makes one request."""
+        """Provide the object store to a `with` block that makes one request, which gets a time limit."""
         if self._store is None:
             raise StoreFailed(NO_STORE)
         self._began_s.append(began_s := self._now_s())
@@ -88,7 +88,7 @@ class TierStore:
 
 
 class TierFolder:
-    """The objects of one partition. Methods raise StoreFailed."""
+    """One partition's objects in the object store. Methods raise StoreFailed."""
 
     def __init__(self, store: TierStore, topic_id: int, partition: int) -> None:
         self._store, self._path = store, f"{store.root}/{topic_id}/{partition}"
@@ -96,12 +96,12 @@ class TierFolder:
         self.location = f"{store.location}/{self._path}"
 
     async def mark(self) -> None:
-        """Write the marker. It must exist before any object does."""
+        """Write the marker object by which the folder is found. It must exist before any other object."""
         async with self._store.request() as store:
             await store.put(self._marker, b"")
 
     async def unmark(self) -> None:
-        """Delete the marker."""
+        """Delete the marker object by which the folder is found."""
         async with self._store.request() as store:
             await store.delete(self._marker)
 
@@ -120,7 +120,7 @@ class TierFolder:
     async def get(
         self, name: str, decode: Callable[[bytes], _ResultT], at: int = 0, length: int | None = None
     ) -> _ResultT:
-        """Read an object or a part of it, and return what `decode` makes of that on the worker.
+        """Read an object or a byte range of it, and return the result of `decode`, run on the worker.
 
         If `decode` raises DamagedFile, the bytes are read once more before ObjectDamaged is raised.
         """

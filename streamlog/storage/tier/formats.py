@@ -42,9 +42,9 @@ class Entry(NamedTuple):
     attempt: int
     base: Offset
     newest_ms: int
-    """The largest timestamp of the segment that the records came from. Retention goes by it."""
+    """The largest timestamp of the segment that the records came from. Retention uses it."""
     closed_at_ms: int
-    """When that segment was closed."""
+    """When the segment that the records came from was closed."""
     end: Offset = Offset(0)
     max_timestamp_ms: int = NO_TIMESTAMP
     size_bytes: int = 0
@@ -78,7 +78,7 @@ class Block(NamedTuple):
 
 
 class Catalog:
-    """The entries of contiguous objects, in ascending order. Each is decoded only when it is used."""
+    """The list of a tier's objects, contiguous and in ascending order. Entries are decoded on use."""
 
     def __init__(self, rows: bytes = b"") -> None:
         self.rows = rows
@@ -93,15 +93,15 @@ class Catalog:
         return map(Entry._make, _ENTRY.iter_unpack(self.rows))
 
     def number_at(self, offset: int) -> int:
-        """Return the number of the first entry that ends above the offset, or else the length."""
+        """Return the index of the first entry that ends above the offset, or else the length."""
         return bisect_right(range(len(self)), offset, key=lambda number: self[number].end)
 
     def part(self, first: int, end: int) -> Catalog:
-        """Return the entries with the numbers [first, end)."""
+        """Return a catalog of the entries with the indexes [first, end)."""
         return Catalog(self.rows[first * _ENTRY.size : end * _ENTRY.size])
 
     def spliced(self, first: int, end: int, entries: Iterable[Entry]) -> Catalog:
-        """Return a catalog that has these entries in place of the numbers [first, end)."""
+        """Return a catalog in which `entries` replace the entries with the indexes [first, end)."""
         rows, new = self.rows, (_ENTRY.pack(*each) for each in entries)
         return Catalog(b"".join((rows[: first * _ENTRY.size], *new, rows[end * _ENTRY.size :])))
 
@@ -128,9 +128,9 @@ def _stamped(text: str, stamp: Stamp) -> str:
 
 
 def parse_name(name: str) -> tuple[Stamp, int | None] | None:
-    """Return the stamp in a name, or None if the name is foreign.
+    """Return the stamp and the end offset in an object's name, or None if no tier uses such a name.
 
-    The second value is the end offset, or None for a catalog or for what a failed write has left.
+    The end offset is None for a catalog, and for the leftover of a failed write.
     """
     if (found := _NAME.fullmatch(name)) is None:
         return None

@@ -35,7 +35,7 @@ from streamlog.storage.tier.formats import ENTRY_BYTES, Block, Catalog, Entry, d
 AHEAD_BLOCKS: Final = 12
 """The most blocks that are loaded ahead of a reader."""
 PLACES_MAX: Final = 3
-"""A replica keeps this many of its latest indexes, and as many parts of its catalog."""
+"""A replica keeps this many recently used indexes, and equally many parts of its catalog."""
 NEAR_ENTRIES: Final = 32
 LOOKUP_TIMEOUT_S: Final = 5.0
 LOST_AFTER_MS: Final = 10_000
@@ -50,7 +50,7 @@ _ResultT = TypeVar("_ResultT")
 
 
 class ReadFailure(NamedTuple):
-    """Why readers at an offset fail, and when they first and last did (monotonic milliseconds)."""
+    """Why reads at an offset fail, and when they first and last failed (monotonic milliseconds)."""
 
     offset: int
     why: str
@@ -83,14 +83,14 @@ class TierReader:
 
     @property
     def failure(self) -> ReadFailure | None:
-        """The failure that readers have met lately, unless a read there has succeeded since."""
+        """The latest read failure, or None if it is old or a read there has since succeeded."""
         failure = self._failure
         if failure is None or failure.offset < self._orders[-1].start:
             return None
         return failure if self._clock.monotonic_ms() - failure.last_ms < FORGET_AFTER_MS else None
 
     def is_loaded(self, offset: Offset, wake: Callable[[], None]) -> bool:
-        """Return whether `read_nowait` would succeed. If not, call `wake` when to ask again."""
+        """Return whether `read_nowait` would succeed. If not, call `wake` when it is time to retry."""
         try:
             self._attempt(offset, self._frames_at)
         except NotLoaded as lack:
@@ -116,7 +116,7 @@ class TierReader:
     async def find(
         self, offset: Offset, end: Offset, timestamp_ms: int | None
     ) -> tuple[Offset, int] | None:
-        """Do what `StoredRecords.find` does, in the blocks that hold the offsets [offset, end)."""
+        """Search like `StoredRecords.find`, in the blocks that hold the offsets [offset, end)."""
         least_ms = NO_TIMESTAMP + 1 if timestamp_ms is None else timestamp_ms
         if least_ms > self._tier.max_timestamp_ms:
             return None
@@ -165,6 +165,7 @@ class TierReader:
             raise self._refusal(offset, error) from None
 
     def _refusal(self, offset: Offset, error: StoreFailed) -> StreamlogError:
+        """Remember a failed read of the object store, and return the error for the client."""
         now_ms, before = self._clock.monotonic_ms(), self.failure
         is_lost = isinstance(error, ObjectMissing | ObjectDamaged)
         is_same = before is not None and (before.why == str(error) or not is_lost)
@@ -179,7 +180,7 @@ class TierReader:
         return StreamlogError(Reason.OFFSET_NOT_AVAILABLE, why, retry_after_ms=500)
 
     def _read_ahead(self, offset: Offset) -> None:
-        """Load the next blocks once half of them are lacking, because large requests are cheaper."""
+        """Load the next blocks once half of them are not cached, because large requests are cheaper."""
         cache, erasures = self._cache, self._erasures()
         room_bytes, count = cache.bytes_ahead(self._creation.group_id), 0
         # Adjacent blocks have the same object, and the same number of present blocks before them.

@@ -71,8 +71,9 @@ class Join:
 
 @dataclass(frozen=True, slots=True)
 class Poll:
-    """The heartbeat of a member without a stream, with which it also joins, subscribes and
-    acknowledges.
+    """The heartbeat of a member that has no stream, such as a KIP-848 consumer.
+
+    The member also uses it to join, to subscribe and to acknowledge revocations.
     """
 
     group: GroupName
@@ -112,7 +113,7 @@ class AcknowledgeRevocation:
 
 @dataclass(frozen=True, slots=True)
 class Leave:
-    """A member leaves permanently. A static member that will return disconnects without this."""
+    """A member leaves its group permanently. A static member that will return only disconnects."""
 
     group: GroupName
     member_id: MemberId
@@ -246,8 +247,7 @@ class ClassicSync:
     assignments: tuple[ClassicAssignment, ...]
     protocol_type: str = ""
     protocol: str = ""
-    """This and `protocol_type` are the values that the member believes, or empty if it sent none.
-    """
+    """The protocol that the member believes the group has, or empty. `protocol_type` is alike."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -270,17 +270,17 @@ class ClassicCommit:
 
 @dataclass(frozen=True, slots=True)
 class StageOffsets:
-    """A producer commits offsets in a transaction. They count once an EndStaging commits them."""
+    """A producer commits offsets in a transaction. They take effect when an `EndStaging` commits them."""
 
     caller: ClassicCaller
-    """The member of any kind that has read up to the offsets. Its epoch is negative if there is none."""
+    """The member, classic or not, that has read up to the offsets. Without one, its epoch is negative."""
     offsets: tuple[OffsetToCommit, ...]
     catalog: TopicCatalog
     now_ms: int
     user: str = ""
     producer_id: int = 0
     serial: int = 0
-    """The number of the transaction among those of its producer."""
+    """The transaction's sequence number within its producer."""
     transactional_id: str = ""
 
 
@@ -300,12 +300,11 @@ MemberCommit = CommitOffsets | ClassicCommit
 
 @dataclass(frozen=True, slots=True)
 class GatheredCommits:
-    """Several commits of members, of any groups. Each is accepted or refused by itself, in order."""
+    """A batch of offset commits by members of any groups. Each is accepted or refused alone, in order."""
 
     commits: tuple[MemberCommit, ...]
     catalog: TopicCatalog
-    """This replaces the catalogs of classic commits, which may have become stale while they waited.
-    """
+    """The current topics, which replace the possibly stale catalogs of the classic commits."""
 
 
 Command = (

@@ -158,7 +158,7 @@ class Deadlines:
         return found
 
     def next_ms(self) -> float | None:
-        """Return when to call `due` next, or None if there is no timer. Nothing may be due then."""
+        """Return when to check for expired members next, or None. It may turn out that none is due."""
         return self._heap[0][0] if self._heap else None
 
     def stalled(self, now_ms: float, bound_ms: float) -> list[tuple[GroupName, MemberId, float]]:

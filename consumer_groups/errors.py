@@ -82,9 +82,7 @@ class GroupError(Exception):
 
 
 class InvariantViolation(AssertionError):
-    """A programming error broke an invariant. Unlike `assert`, the check also runs under `python
-    -O`.
-    """
+    """A programming error broke an invariant. Unlike `assert`, the check also runs under `python -O`."""
 
 
 def invariant(condition: object, message: str, **values: object) -> None:

@@ -7,7 +7,7 @@ from typing import Final
 GROUPS_MAX: Final = 10_000
 """The most groups per coordinator, that is, per partition of `__consumer_offsets`."""
 STAGED_MAX: Final = 20_000
-"""The offsets of one group that open transactions may hold."""
+"""The most offsets of one group that open transactions may have staged."""
 COMMITS_MAX: Final = 500_000
 """The most committed offsets of all groups of one coordinator."""
 MEMBERS_PER_GROUP_MAX: Final = 1_000
@@ -52,11 +52,11 @@ PATTERN_CACHE_MAX: Final = 1_000
 
 
 def room(limit: int, used: int, held: int) -> int:
-    """Return how much more of a coordinator's limit a user may take, who holds `held` of `used`.
+    """Return how much more of a coordinator's limit a user may take.
 
-    Users who hold little may use a reserve above the limit. This is the rule of the node's other
-    shared limits (docs/explanation/sharing.md). It is repeated here because this package imports
-    no other.
+    `used` is what all users hold together, and `held` is this user's part. Users who hold little may
+    use a reserve above the limit. This is the rule of the node's other shared limits
+    (docs/explanation/sharing.md). It is repeated here because this package imports no other.
     """
     return max(0, limit - used, (limit + limit // 4 - used - held) // 2)
 

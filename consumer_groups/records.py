@@ -57,7 +57,10 @@ class GroupCreated:
     epoch: Epoch
     at_ms: int
     younger_from: PartitionSerial = NO_SERIAL
-    """The value of `Group.younger_from`. An existing group takes it only if its own is 0."""
+    """The first partition serial that was created after the group.
+
+    An existing group takes this value only if its own is 0.
+    """
     creator: str = ""
     """The user who created the group. See `Group.creator`."""
 
@@ -213,7 +216,7 @@ class OffsetsStaged:
 
 @dataclass(frozen=True, slots=True)
 class StagingEnded:
-    """A producer's staged offsets are gone. If they count, an OffsetsCommitted follows."""
+    """A producer's staged offsets were removed. If it committed them, an OffsetsCommitted follows."""
 
     group: GroupName
     producer_id: int

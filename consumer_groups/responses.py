@@ -116,9 +116,7 @@ class Expired:
 
 @dataclass(frozen=True, slots=True)
 class OffsetsStored:
-    """The response to CommitOffsets, StoreOffsets and ClassicCommit, once the offsets are
-    committed.
-    """
+    """The response to CommitOffsets, StoreOffsets and ClassicCommit, once the offsets are committed."""
 
     group: GroupName
     count: int
@@ -131,7 +129,7 @@ class CommitsDecided:
     refusals: tuple[GroupError | None, ...]
     """The refusal of each commit, or None if it was accepted."""
     merged_commits: int
-    """How many more commits were accepted than there are records."""
+    """How many accepted commits have no record of their own, because they were merged with another."""
     merged_offsets: int
     """How many accepted offsets the records omit, because a later commit replaced them."""
 

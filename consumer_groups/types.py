@@ -47,8 +47,11 @@ class TopicPartition(NamedTuple):
 
 
 NO_POSITION_TERM: Final = 2**62
-"""Kafka's clients commit a negative offset -n to say that the group has no position in a partition.
-That is stored as the offset 0 with the term NO_POSITION_TERM + n, which no log ever reaches."""
+"""The base of the leader terms that encode negative committed offsets.
+
+Kafka's clients commit a negative offset -n to say that the group has no position in a partition.
+That is stored as the offset 0 with the term NO_POSITION_TERM + n, which no log ever reaches.
+"""
 FROM_START: Final = -2
 """The negative offset that means the start of the partition."""
 
@@ -186,7 +189,10 @@ class MemberInfo:
 
 @dataclass(frozen=True, slots=True)
 class Poller:
-    """This records the messages and reports of a polling member, for `coordinator.polling`."""
+    """What the coordinator has sent to a member that polls, and what that member has reported.
+
+    `coordinator.polling` explains the states of its partitions.
+    """
 
     subscription: Subscription = Subscription()
     """The subscription as the member sent it.
@@ -202,9 +208,11 @@ class Poller:
     since: Mapping[TopicPartition, Epoch] = field(default_factory=dict)
     """The epoch at which each partition was first sent to the member, since it last joined."""
     offered: Mapping[TopicPartition, Epoch] = field(default_factory=dict)
-    """This and the next two fields map each partition to the epoch of its last change."""
+    """The partitions sent to the member but not reported by it, with the epoch of their last change."""
     taken: Mapping[TopicPartition, Epoch] = field(default_factory=dict)
+    """The partitions that the member has reported as its own, with the epoch of their last change."""
     withdrawn: Mapping[TopicPartition, Epoch] = field(default_factory=dict)
+    """The partitions that the member must still release, with the epoch of their last change."""
 
     def may_read(self, partition: TopicPartition) -> bool:
         """Return whether the member might be reading the partition."""

@@ -68,7 +68,10 @@ def classic_phase(group: Group) -> ClassicPhase:
 
 
 def join(state: CoordinatorState, command: ClassicJoin) -> tuple[list[Record], Changed]:
-    """Decide a ClassicJoin. Raises the errors of `check_join`, `check_bytes` and `resolve`."""
+    """Decide a classic member's JoinGroup request, which may start a rebalance or a generation.
+
+    Raises the errors of `check_join`, `check_bytes` and `resolve`.
+    """
     name, info, now_ms = command.group, command.member, command.now_ms
     known = check_join(state, command)
     draft = Draft.of_any(state, name, now_ms, command.catalog, command.user)
@@ -130,7 +133,7 @@ def _begin_generation(draft: Draft) -> None:
 
 
 def sync(state: CoordinatorState, command: ClassicSync) -> tuple[list[Record], Changed]:
-    """Decide a ClassicSync.
+    """Decide a classic member's SyncGroup request. The group leader's request stores the assignments.
 
     Raises INCONSISTENT_GROUP_PROTOCOL and the errors of `heartbeat` and `check_bytes`.
     """
@@ -164,7 +167,7 @@ def heartbeat(state: CoordinatorState, caller: ClassicCaller) -> Group:
 
 
 def leave(state: CoordinatorState, command: ClassicLeave) -> tuple[list[Record], Changed]:
-    """Decide a ClassicLeave. Raises the errors of `classic_member`."""
+    """Decide a classic member's LeaveGroup request. Raises the errors of `classic_member`."""
     caller = command.caller
     if not caller.member_id and (group := state.groups.get(caller.group)):
         caller = caller._replace(member_id=group.instances.get(caller.instance_id, NOBODY))
@@ -175,7 +178,7 @@ def leave(state: CoordinatorState, command: ClassicLeave) -> tuple[list[Record],
 
 
 def remove(draft: Draft, info: MemberInfo, cause: Cause, now_ms: int) -> None:
-    """Remove a classic member. This starts a rebalance, or stops a running one awaiting it."""
+    """Remove a classic member. Start a rebalance, or let the running one continue without the member."""
     group = draft.group
     if classic_phase(group) is not ClassicPhase.JOINING:
         draft.emit(RebalanceBegan(group.name, group.protocol_type))

@@ -25,8 +25,7 @@ from consumer_groups.types import NO_EPOCH, NOBODY, ClassicCaller
 
 
 def check_join(state: CoordinatorState, command: ClassicJoin) -> Member | None:
-    """Validate a ClassicJoin. Return the known member or its static predecessor, or None if it is
-    new.
+    """Validate a ClassicJoin. Return the known member or its static predecessor, or None for a new one.
 
     Raises INVALID_GROUP_NAME, INVALID_REQUEST, INCONSISTENT_GROUP_PROTOCOL, GROUP_FULL and the
     errors of `classic_member`.
@@ -100,7 +99,7 @@ def check_bytes(state: CoordinatorState, group: Group) -> None:
 
 
 def classic_member(state: CoordinatorState, caller: ClassicCaller) -> Member:
-    """Return the member. Raises UNKNOWN_MEMBER, or INSTANCE_ID_IN_USE if it was replaced."""
+    """Return the calling member. Raises UNKNOWN_MEMBER, or INSTANCE_ID_IN_USE if it was replaced."""
     member_id, group = caller.member_id, state.groups.get(caller.group)
     if caller.instance_id and group is not None:
         member_id = group.instances.get(caller.instance_id, NOBODY)

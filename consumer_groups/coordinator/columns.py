@@ -1,6 +1,4 @@
-"""Encodes partitions and their data as columns: one protobuf message per topic, with packed
-numbers.
-"""
+"""Encodes partitions and their data as columns: one protobuf message per topic, with packed numbers."""
 
 from __future__ import annotations
 
@@ -109,9 +107,7 @@ def commits_to_proto(
 def commits_from_proto(
     messages: Iterable[pb.TopicPositions],
 ) -> dict[TopicId, dict[PartitionNumber, Commit]]:
-    """Decode the committed offsets of a snapshot. Raises ValueError if the columns differ in
-    length.
-    """
+    """Decode the committed offsets of a snapshot. Raises ValueError if the columns differ in length."""
     commits: dict[TopicId, dict[PartitionNumber, Commit]] = {}
     for message in messages:
         size = len(message.partitions)

@@ -155,7 +155,7 @@ class Draft:
         )
 
     def keep_target(self) -> None:
-        """Move the existing target to the group epoch, unchanged."""
+        """Keep the target assignment as it is, and advance its epoch to the group epoch."""
         group = self.group
         self.emit(TargetAssigned(group.name, group.epoch, group.assignor, ()))
 
@@ -194,7 +194,7 @@ class Draft:
         return None
 
     def changed(self, but: MemberId = NOBODY) -> Changed:
-        """Return the notifications to send. They omit the member `but`, which gets the response."""
+        """Return the notifications to push, except to the given member, which gets the response."""
         notified = {**self._touched, **self._fenced_members}
         return Changed(
             self.group.name,

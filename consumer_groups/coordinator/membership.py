@@ -40,7 +40,7 @@ _EXPIRED = {
 
 
 def join(state: CoordinatorState, command: Join) -> tuple[list[Record], Joined]:
-    """Decide a Join.
+    """Decide the Join of a new or returning member, and compute the assignments that follow.
 
     Raises INVALID_GROUP_NAME, INVALID_REQUEST, INVALID_PATTERN, UNKNOWN_ASSIGNOR, UNKNOWN_MEMBER,
     UNKNOWN_TOPIC, STALE_MEMBER_EPOCH, STALE_CATALOG, INSTANCE_ID_IN_USE,
@@ -172,7 +172,7 @@ def acknowledge(
 
 
 def leave(state: CoordinatorState, command: Leave) -> tuple[list[Record], Changed]:
-    """Decide a Leave. Raises UNKNOWN_MEMBER."""
+    """Remove a member that leaves, and reassign its partitions. Raises UNKNOWN_MEMBER."""
     member = known_member(state, command.group, command.member_id)
     draft = Draft.of_existing(state, command.group)
     _remove(draft, member, Cause.MEMBER_LEFT, command.now_ms)
@@ -180,7 +180,7 @@ def leave(state: CoordinatorState, command: Leave) -> tuple[list[Record], Change
 
 
 def expire(state: CoordinatorState, command: ExpireMember) -> tuple[list[Record], Expired]:
-    """Decide an ExpireMember. It is never refused, because any timer may be stale."""
+    """Remove a member whose timer has run out. A stale timer changes nothing, and is not an error."""
     group = state.groups.get(command.group)
     member = group.members.get(command.member_id) if group is not None else None
     if group is None or member is None:
@@ -197,7 +197,10 @@ def expire(state: CoordinatorState, command: ExpireMember) -> tuple[list[Record]
 
 
 def topics_changed(state: CoordinatorState, command: TopicsChanged) -> tuple[list[Record], Changed]:
-    """Decide a TopicsChanged. Raises UNKNOWN_GROUP, STALE_CATALOG or TOO_MANY_*."""
+    """Update a group to the cluster's current topics, and rebalance it if its own topics changed.
+
+    Raises UNKNOWN_GROUP, STALE_CATALOG or TOO_MANY_*.
+    """
     draft = Draft.of_existing(state, command.group)
     before = draft.group.topics
     if take_catalog(draft, command.catalog) and not draft.group.protocol_type:

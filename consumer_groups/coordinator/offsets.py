@@ -47,7 +47,7 @@ from consumer_groups.types import NO_EPOCH, Epoch, GroupName, PartitionNumber, T
 def commit(
     state: CoordinatorState, command: CommitOffsets
 ) -> tuple[list[OffsetsCommitted], OffsetsStored]:
-    """Decide a CommitOffsets.
+    """Decide a member's offset commit.
 
     A commit is accepted if the member owns each partition (assigned or revoking) through a grant
     whose epoch is not above the epoch that the member claims.
@@ -164,7 +164,7 @@ def _merged(records: list[OffsetsCommitted]) -> OffsetsCommitted:
 
 
 def store(state: CoordinatorState, command: StoreOffsets) -> tuple[list[Record], OffsetsStored]:
-    """Decide a StoreOffsets.
+    """Decide an offset commit by a caller that is not a member. The group must have no members.
 
     Raises GROUP_NOT_EMPTY, UNKNOWN_TOPIC, UNKNOWN_PARTITION, STALE_CATALOG, INVALID_GROUP_NAME, and
     the errors of `commit` for invalid offsets.
@@ -250,7 +250,7 @@ def delete_offsets(
 def expire_offsets(
     state: CoordinatorState, command: ExpireOffsets
 ) -> tuple[list[Record], OffsetsRemoved]:
-    """Decide an ExpireOffsets. Raises UNKNOWN_GROUP."""
+    """Delete an empty group's expired offsets, and the group if none is left. Raises UNKNOWN_GROUP."""
     draft = Draft.of_existing(state, command.group)
     group = draft.group
     due_ms = command.now_ms - command.retention_ms
@@ -302,7 +302,10 @@ def _check_not_staged(group: Group, partitions: Iterable[TopicPartition]) -> Non
 
 
 def check_room(state: CoordinatorState, group: Group, offsets: Sequence[OffsetToCommit]) -> None:
-    """Raise TOO_MANY_COMMITS unless the coordinator has room for the new ones among the offsets."""
+    """Raise TOO_MANY_COMMITS if committing these offsets would exceed the coordinator's limit.
+
+    Only partitions that have no committed offset yet count.
+    """
     if state.commit_count + len(offsets) <= COMMITS_MAX:
         return
     more = sum(group.commit_of(p) is None for p, *_ in offsets)

@@ -40,9 +40,10 @@ _NEXT = Epoch(-1)
 
 
 def poll(state: CoordinatorState, command: Poll) -> tuple[list[Record], Polled]:
-    """Decide a Poll. Raises the errors of a Join.
+    """Decide a polling member's heartbeat: join it, apply its report, and update its assignment.
 
-    After STALE_MEMBER_EPOCH, the member drops all its partitions and joins again.
+    Raises the errors of a Join. After STALE_MEMBER_EPOCH, the member drops all its partitions and
+    joins again.
     """
     name, member_id = command.group, command.member.member_id
     before = _known(state, command)
@@ -77,6 +78,7 @@ def poll(state: CoordinatorState, command: Poll) -> tuple[list[Record], Polled]:
 
 
 def _known(state: CoordinatorState, command: Poll) -> Poller:
+    """Validate the heartbeat's epoch, and return the member's polling state, or a new one."""
     name, member_id, epoch = command.group, command.member.member_id, command.member_epoch
     group = state.groups.get(name)
     if epoch == NO_EPOCH and not command.away and (group is None or member_id not in group.members):

@@ -160,10 +160,10 @@ def due_from_start(
     partitions: Iterable[TopicPartition],
     catalog: TopicCatalog,
 ) -> tuple[TopicPartition, ...]:
-    """Return those of the partitions that any reader in the group must read from their start.
+    """Return the given partitions that any reader in the group must read from their start.
 
-    These are the partitions that were reset to their start, and those that have no committed offset
-    and were created after the group. A partition that the catalog does not know yet counts as
+    These are the partitions that were reset to their start, and the partitions that have no committed
+    offset and were created after the group. A partition that the catalog does not know yet counts as
     created after the group. Raises UNKNOWN_GROUP.
     """
     group = known_group(state, name)

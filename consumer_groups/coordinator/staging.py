@@ -81,7 +81,10 @@ def stage(state: CoordinatorState, command: StageOffsets) -> tuple[list[Record],
 
 
 def end(state: CoordinatorState, command: EndStaging) -> tuple[list[Record], OffsetsStored]:
-    """Decide an EndStaging. The response counts the offsets that were staged, which may be none."""
+    """Commit or discard the offsets that a transaction has staged.
+
+    The response counts the offsets that were staged, which may be none.
+    """
     group = state.groups.get(command.group)
     staged = None if group is None else _staged_by(group, command.producer_id)
     if group is None or staged is None or staged.serial > command.serial:
@@ -98,7 +101,7 @@ def end(state: CoordinatorState, command: EndStaging) -> tuple[list[Record], Off
 def overriding(
     state: CoordinatorState, decided: tuple[Sequence[Record], Response]
 ) -> tuple[Sequence[Record], Response]:
-    """Extend the decision of plain commits, so that they remove the offsets staged before them."""
+    """Add records to the decision of plain commits that remove offsets staged for the same partitions."""
     records, response = decided
     for record in decided[0]:
         group = state.groups.get(record.group)
@@ -109,7 +112,7 @@ def overriding(
 
 
 def _without_earlier(group: Group, ranks: Mapping[TopicPartition, float]) -> Iterator[Record]:
-    """Yield the records that remove the staged offsets whose ranks are below these."""
+    """Yield the records that remove each staged offset whose rank is below its partition's in `ranks`."""
     for staged in group.staged:
         kept = {p: rank for p, rank in _ranks(staged).items() if rank >= ranks.get(p, 0)}
         if not kept:

@@ -57,7 +57,7 @@ class Member:
     """The epoch that determines the member's position in the join order."""
     joined_at_ms: int
     epoch: Epoch = NO_EPOCH
-    """The epoch at which its ownership last changed by a grant or by the end of a revocation."""
+    """The member epoch, at which its partitions last changed by a grant or the end of a revocation."""
     target: tuple[TopicPartition, ...] = ()
     """The partitions that the member should own, sorted."""
     owned: Mapping[TopicPartition, Epoch] = field(default_factory=dict)
@@ -67,9 +67,9 @@ class Member:
     poller: Poller | None = None
     """The state of a member that polls, or None for a member that has a stream."""
     protocols: tuple[str, ...] = ()
-    """This and the following fields are for classic members only.
+    """The protocols that a classic member offers. It is empty for other members.
 
-    See ProtocolsOffered and ClassicAssignment.
+    The following fields are also for classic members only. See ProtocolsOffered and ClassicAssignment.
     """
     metadata: tuple[bytes, ...] = ()
     assignment: bytes = b""
@@ -100,7 +100,7 @@ class Rebalance:
 
 @dataclass(frozen=True, slots=True)
 class Group:
-    """One consumer group; see the module's invariants."""
+    """The replicated state of one consumer group. The module's docstring lists its invariants."""
 
     name: GroupName
     epoch: Epoch
@@ -108,7 +108,7 @@ class Group:
     assignor: str = ""
     """The assignor that computed the target, or a classic generation's protocol. Empty at first."""
     catalog_version: int = 0
-    """Highest version of the catalog that the group was resolved against."""
+    """The highest version of the topic catalog that the subscriptions were resolved against."""
     topics: Mapping[TopicId, TopicView] = field(default_factory=dict)
     """All topics that the members subscribe to."""
     patterns: Mapping[str, tuple[TopicId, ...]] = field(default_factory=dict)
@@ -116,6 +116,7 @@ class Group:
     members: Mapping[MemberId, Member] = field(default_factory=dict)
     instances: Mapping[InstanceId, MemberId] = field(default_factory=dict)
     wanted_by: Mapping[TopicPartition, MemberId] = field(default_factory=dict)
+    """The member that should own each partition, according to the target assignment."""
     owners: Mapping[TopicPartition, MemberId] = field(default_factory=dict)
     commits: Mapping[TopicId, Mapping[PartitionNumber, Commit]] = field(default_factory=dict)
     commit_count: int = 0
@@ -124,7 +125,7 @@ class Group:
     empty_since_ms: int = 0
     """When the last member left or the group was created. It is 0 while the group has members."""
     younger_from: PartitionSerial = NO_SERIAL
-    """Partitions with this serial or a higher one were created after the group.
+    """The first partition serial that was created after the group.
 
     It is 0 if an older version created the group and its topics have not been resolved since.
     """
@@ -157,7 +158,7 @@ class Group:
         return frozenset(offset.partition for each in self.staged for offset in each.offsets)
 
     def position_of(self, partition: TopicPartition) -> Commit | None:
-        """Return the last commit, unless it is a negative offset."""
+        """Return the commit to resume from, or None if there is none or it is a negative offset."""
         commit = self.commit_of(partition)
         return None if commit is None or commit.negative_offset else commit
 
@@ -239,7 +240,7 @@ class Holding(NamedTuple):
 
 
 def with_holding(holdings: Mapping[str, Holding], user: str, more: Holding) -> dict[str, Holding]:
-    """Return a copy in which the user holds `more` in addition. Its numbers may be negative."""
+    """Return a copy with `more` added to the user's usage. The numbers in `more` may be negative."""
     after = dict(holdings)
     holding = Holding(*map(add, after.pop(user, Holding()), more))
     if holding.groups:
@@ -265,5 +266,5 @@ class CoordinatorState:
     """How much of the limits the groups of each creator use."""
 
     def held_by(self, user: str) -> Holding:
-        """Return what the groups that this user created take."""
+        """Return how much of the coordinator's limits the groups that this user created use."""
         return self.holdings.get(user, Holding())

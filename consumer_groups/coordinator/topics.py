@@ -151,10 +151,11 @@ def _matching(text: str, catalog: TopicCatalog) -> tuple[TopicId, ...]:
 
 
 def _inferred_younger_from(group: Group, catalog: TopicCatalog) -> PartitionSerial:
-    """Return `younger_from` for a group that an older version created without it.
+    """Estimate the first partition serial after the creation of a group that does not record it.
 
-    Partitions that were added since the group last resolved its topics are certainly newer than the
-    group. All earlier partitions count as older, as they did in that version.
+    An older version created such a group. Partitions that were added since the group last resolved its
+    topics are certainly newer than the group. All earlier partitions count as older, as they did in
+    that version.
     """
     added = [
         serials[view.partition_count]

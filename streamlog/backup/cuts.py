@@ -71,7 +71,10 @@ _Bounds = dict[PartitionId, state_pb2.Bounds]
 
 
 class Cuts:
-    """Takes cuts for this node's clients, and answers the nodes that take one."""
+    """Takes cuts, the consistent snapshots of the cluster that backups save.
+
+    It serves this node's clients, and answers the other nodes while they take a cut.
+    """
 
     def __init__(
         self,
@@ -96,7 +99,10 @@ class Cuts:
             calls.register(step, PauseRequest, partial(self._serve_step, step))
 
     async def take(self, request: pb.TakeCutRequest) -> pb.TakeCutResponse:
-        """Take a cut. Raises a retriable StreamlogError if a leader is missing or has changed."""
+        """Take a consistent cut of all partitions and coordinators, and pin its state for reading.
+
+        Raises a retriable StreamlogError if a leader is missing or has changed.
+        """
         _check_patterns(request.excluded)
         cut = pb.TakeCutResponse(
             cut_id=self._random.getrandbits(64), taken_at_ms=self._clock.wall_ms()
@@ -145,7 +151,7 @@ class Cuts:
         return cut
 
     async def read(self, request: pb.ReadCutRequest) -> pb.ReadCutResponse:
-        """Return a page of a source, from the node that has pinned it."""
+        """Return a page of the state that a cut has pinned, from the node that holds it."""
         name, _, number = request.source.partition("/")
         topic = self._cluster.view.topic(name) if is_internal(name) else None
         for to in _partitions(topic):
@@ -154,7 +160,7 @@ class Cuts:
         return await self._pins.read(request)
 
     async def hold(self, request: pb.HoldQueuesRequest) -> pb.HoldQueuesResponse:
-        """Begin, renew or end a hold at every coordinator of queues, and at every hub."""
+        """Begin, renew or end a hold that keeps stored queues and hubs from trimming their topics."""
         view = self._cluster.view
         if view.topic(MESSAGING):  # Otherwise some nodes may be too old to know the call.
             await _ask_all(
@@ -178,7 +184,10 @@ class Cuts:
         excluded: Sequence[str],
         pin_groups: Callable[[], Awaitable[None]],
     ) -> _Bounds:
-        """Pin the groups and queues, and return the bounds of the partitions that have had transactions."""
+        """Pause transaction commits, and pin the groups and queues meanwhile.
+
+        Return the bounds, taken during the pause, of the partitions that have had transactions.
+        """
         coordinators = _partitions(metadata.topics_by_name.get(TRANSACTIONS))
         if not coordinators or not (included := await _included(metadata, excluded)):
             await pin_groups()
@@ -206,9 +215,10 @@ class Cuts:
     async def _bounds(
         self, metadata: MetadataState, partitions: Sequence[PartitionId], *, is_probe: bool = False
     ) -> _Bounds:
-        """Return the bounds, except those of stored queues that are deleted meanwhile.
+        """Ask the partitions' leaders for their committed ranges.
 
-        Applications may create and delete queues all the time, so a new cut would fare no better.
+        Stored queues that are deleted meanwhile are left out. Applications may create and delete queues
+        all the time, so a new cut would fare no better.
         """
         request, found = BoundsRequest(is_probe=is_probe), _Bounds()
 
@@ -295,7 +305,10 @@ def _partitions(topic: Topic | None) -> list[PartitionId]:
 
 
 async def _included(metadata: MetadataState, excluded: Sequence[str]) -> list[PartitionId]:
-    """Return the partitions to save. Half of a restored topic must not pass for a whole one."""
+    """Return the partitions to save, without excluded, internal and half-restored topics.
+
+    Half of a restored topic must not pass for a whole one.
+    """
     found = []
     for count, topic in enumerate(metadata.topics.values(), start=1):
         is_excluded = any(fnmatchcase(topic.name, pattern) for pattern in excluded)

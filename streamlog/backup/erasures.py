@@ -35,14 +35,17 @@ from streamlog.storage.segments import orders
 
 ENTRIES_MAX: Final = 20_000
 BYTES_MAX: Final = 16 << 20
-"""Beyond either limit, the oldest entries are forgotten. The bytes suffice for 400,000 keys."""
+"""The size limit of the erasure list, which suffices for 400,000 keys.
+
+Beyond this limit or `ENTRIES_MAX`, the oldest entries are forgotten.
+"""
 _METHOD: Final = "RecordErasure"
 
 _LOG = logging.getLogger(__name__)
 
 
 class Erasures(NamedTuple):
-    """The newest erasures. Each entry is a serialized State that has one of them."""
+    """The list of the newest key erasures. Each entry is a serialized `State` with one erasure."""
 
     entries: tuple[bytes, ...] = ()
     size_bytes: int = 0
@@ -115,7 +118,7 @@ class _Replica(Coordinator[Erasures, Erasure, Erasure, _NoDuties]):
 
 
 class ErasureList(Coordinators[_Replica]):
-    """Runs a node's replica of the list, if it has one."""
+    """Runs a node's replica of the list of key erasures in `__erasures`, if it has one."""
 
     def __init__(
         self,
@@ -141,7 +144,7 @@ class ErasureList(Coordinators[_Replica]):
 
 
 class ErasureRecorder(Forwarding[_Replica]):
-    """Adds the erasures that this node has ordered to the list."""
+    """Adds the key erasures that this node has ordered to the list in `__erasures`."""
 
     def __init__(
         self, view: ClusterView, calls: LeaderCalls, replicas: ErasureList, clock: Clock
@@ -153,7 +156,7 @@ class ErasureRecorder(Forwarding[_Replica]):
     async def record(
         self, topic: str, topic_id: int, keys: Sequence[bytes], before_offsets: Mapping[int, int]
     ) -> None:
-        """Return once the entry is committed. Raises StreamlogError.
+        """Add an erasure to the list, and return once it is committed. Raises StreamlogError.
 
         A cluster of an older version has no backups, and so needs no list.
         """

@@ -24,7 +24,7 @@ class Feature(NamedTuple):
     name: str
     version: int
     kind: str
-    """The kind of state that uses it, as `--without` names it."""
+    """The kind of saved state that uses the feature, as the option `--without` names it."""
 
 
 def newest_feature(state: State) -> Feature | None:

@@ -33,7 +33,7 @@ from streamlog.storage.segments.transactions import Aborted, Transactions
 
 READ_BYTES: Final = 1 << 20
 FRAMES_MAX: Final = 500
-"""The frames in one RestoreFrames call. They are proposed together, on the event loop."""
+"""The most frames in one RestoreFrames call. They are proposed together, on the event loop."""
 OFFSET_MAX: Final = 1 << 50
 _KEPT_FLAGS: Final = (
     format_.VERSION_MASK | format_.CODEC_MASK | format_.APPEND_TIME | format_.HAS_EXPIRY
@@ -64,7 +64,10 @@ async def bounds_of(partition: Partition, request: BoundsRequest) -> Bounds:
 async def read(
     request: pb.ReadFramesRequest, partition: Partition, answer: pb.ReadFramesResponse
 ) -> None:
-    """Fill in the frames from an offset on, with only the records that were committed at the cut."""
+    """Put the frames from the requested offset on into `answer`.
+
+    They have only the records that were committed when the cut was taken.
+    """
     bounds, offset, records = request.bounds, Offset(request.offset), partition.log.records
     if recovery_epoch_of(partition.group.term) > bounds.recovery_epoch:
         return
@@ -110,7 +113,7 @@ async def restore(
     partition: Partition,
     answer: pb.RestoreFramesResponse,
 ) -> None:
-    """Append the frames if they continue the log, and fill in its committed end."""
+    """Append a backup's frames if they continue the log, and put its committed end into `answer`."""
     if frames := request.frames:
         drafts = await worker.run(partial(_drafts_of, frames, partition.topic_id, partition.number))
         if format_.read_header(frames).base_offset == partition.creation.offset_at(

@@ -29,7 +29,10 @@ from streamlog.model.messaging.entries import (
 
 
 def pieces_of_catalog(stored: Stored) -> Iterator[State]:
-    """Yield the entries, and then the hub's state. Some pieces are empty, so each takes little time."""
+    """Yield the messaging catalog's entries, and then the hub's state, as pieces of a backup.
+
+    Some pieces are empty, so that producing each one takes little time.
+    """
     for bucket in stored.buckets:
         for data in bucket.values():
             entry = decode_entry(data)
@@ -43,7 +46,10 @@ def pieces_of_catalog(stored: Stored) -> Iterator[State]:
 
 
 async def restore_catalog(core: Core, saved: Sequence[bytes]) -> None:
-    """Declare entries, which must come after those that they depend on. Raises StreamlogError."""
+    """Declare a backup's catalog entries. Raises StreamlogError.
+
+    Each entry must come after the entries that it depends on.
+    """
     entries = list(map(checked_entry, saved))
     await core.current()
     for _, alike in groupby(entries, type):
@@ -62,7 +68,10 @@ def _is_saved(entry: Entry) -> bool:
 
 
 def checked_entry(data: bytes) -> Entry:
-    """Decode an entry. Refuse what the catalog's leader could not decide, or it would stop."""
+    """Decode a saved catalog entry. Raises StreamlogError for an invalid one.
+
+    The catalog's leader would stop if it got an entry that it cannot decide.
+    """
     try:
         entry = decode_entry(data)
         arguments = json.loads(getattr(entry, "arguments", "{}"))

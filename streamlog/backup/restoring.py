@@ -57,7 +57,7 @@ _HUB_METHOD: Final = "RestoreHub"
 
 
 class StateRestorer:
-    """Forwards the pieces of a State to their coordinators, and stores those that arrive here."""
+    """Forwards the pieces of a backup's state to their coordinators, and stores the ones sent here."""
 
     def __init__(
         self,
@@ -76,7 +76,7 @@ class StateRestorer:
         calls.register(_HUB_METHOD, State, self._store_in_hub)
 
     async def restore(self, request: RestoreStateRequest) -> RestoreStateResponse:
-        """Return once all pieces are committed. Raises StreamlogError."""
+        """Restore pieces of saved state, and return once all are committed. Raises StreamlogError."""
         state = parse(State, request.state)
         state.ClearField("access")  # AlterAccess restores those entries.
         if (count := sum(len(pieces) for _, pieces in state.ListFields())) > PIECES_MAX:
@@ -122,7 +122,7 @@ class StateRestorer:
         return Done()
 
     async def _store(self, partition: Partition, state: State) -> Done:
-        # A coordinator would drop what refers to a topic that it has not heard of yet.
+        # A coordinator would drop what refers to a topic that it does not know yet.
         metadata = await self._cluster.operations.current_metadata()
         for queue in state.queues:
             await self._queues.on(partition).execute(restored_queue(queue))
@@ -150,7 +150,10 @@ class StateRestorer:
         return Done()
 
     async def _store_checked_schema(self, partition: Partition, piece: RegistrySnapshot) -> None:
-        """Parse a piece's schema first. That needs the earlier pieces, to which it may refer."""
+        """Store a piece of the registry, after checking that all nodes can parse its schema.
+
+        The earlier pieces must be stored already, because the schema may refer to them.
+        """
         registry = self._registry.on(partition)
         for each in piece.schemas:
             if each.schema.schema_type == SCHEMA_TYPE_AVRO:

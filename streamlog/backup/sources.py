@@ -33,9 +33,9 @@ from streamlog.registry.v1.registry_pb2 import RegistrySnapshot
 PAGE_BYTES: Final = 512 << 10
 PIECES_PER_TURN: Final = 20
 PINS_MAX: Final = 4
-"""The cuts for which one source is pinned. A further cut displaces the oldest."""
+"""The most cuts for which one source is pinned at a time. A further cut displaces the oldest."""
 PIN_S: Final = 120.0
-"""A pin that nobody reads is dropped after this time."""
+"""How long a pinned state that nobody reads is kept."""
 OFFSETS_PER_PIECE: Final = METADATA_BYTES_PER_REQUEST_MAX // METADATA_BYTES_MAX
 
 
@@ -47,13 +47,13 @@ class _Pin:
 
 
 class Pins:
-    """The states that a node keeps for cuts."""
+    """The immutable states that a node keeps for a backup's cut, until they have been read."""
 
     def __init__(self) -> None:
         self._pins: dict[str, dict[int, _Pin]] = {}
 
     def add(self, source: str, cut_id: int, pieces: Iterator[pb.State], page: int = 0) -> None:
-        """Keep a source's remaining pieces, which begin with this page."""
+        """Pin the unread pieces of a source for a cut. `page` is the number of the next page."""
         pins = self._pins.setdefault(source, {})
         if len(pins) >= PINS_MAX:
             pins.pop(next(iter(pins))).expiry.cancel()

@@ -22,7 +22,10 @@ TIMEOUT_MS: Final = 2_000
 async def await_metadata(
     node_id: NodeId, view: ClusterView, channels: PeerChannels, offset: Position
 ) -> list[NodeId]:
-    """Return the nodes that did not confirm in time, ascending. `node_id` is this node."""
+    """Ask every node to confirm that it has applied the metadata up to `offset`.
+
+    Return the nodes that did not confirm in time, in ascending order. `node_id` is this node.
+    """
     request = pb.AwaitMetadataRequest(metadata_offset=offset).SerializeToString()
 
     async def confirms(other: NodeId) -> bool:

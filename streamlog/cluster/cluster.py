@@ -66,6 +66,7 @@ from streamlog.model.settings.live import LiveSettings
 from streamlog.storage.damage import DamageReports
 
 RENEW_INTERVAL_MS: Final = 2_000
+"""The interval between requests to replace this node's lost replicas."""
 CHECK_INTERVAL_MS: Final = 2_000
 """The interval between rounds of `Discovery.check_running`."""
 
@@ -192,7 +193,7 @@ class Cluster:
 
     @property
     def has_current_metadata(self) -> bool:
-        """Whether this node hears the metadata leader, and has applied what it knows as committed."""
+        """Whether the metadata leader is alive, and this node has applied every commit it knows of."""
         if self.runtime is None or not self.caught_up.is_set():
             return False
         group = self.runtime.group
@@ -228,7 +229,7 @@ class Cluster:
 
     @property
     def lost_replicas(self) -> Sequence[Partition]:
-        """Partitions whose replica was on this node and is gone, or may have forgotten votes."""
+        """The partitions whose replica on this node is missing, or may have forgotten its votes."""
         return self._replicas.lost
 
     async def refuse_duplicate(self) -> int:
@@ -355,6 +356,7 @@ class Cluster:
             self._fail(error)
 
     def _fail(self, error: Exception) -> None:
+        """Record and log the first fatal error, and ask the node to stop."""
         if self.failure is not None:
             return
         self.failure = error

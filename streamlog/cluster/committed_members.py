@@ -37,7 +37,7 @@ class CommittedMembers:
         self._view, self._host, self._channels = view, host, channels
 
     async def of(self, group_ids: Sequence[GroupId]) -> Members:
-        """Return the members of each group whose leader is known and responds."""
+        """Return the committed members of each Raft group whose leader is known and responds."""
         by_leader: dict[NodeId, list[GroupId]] = {}
         for group_id in group_ids:
             known = self._host.leader_of(group_id)

@@ -47,7 +47,7 @@ REPORT_EVERY: Final = 100
 DUPLICATE_TIMEOUTS: Final = 3
 """The number of election timeouts for which a dead process may still appear alive."""
 DUPLICATE_MS_MIN: Final = 5_000
-"""The minimum for that wait, because the nodes that answer may be busy or far away."""
+"""The shortest wait for a dead process to disappear. The nodes that answer may be busy or far away."""
 CLAIM_WAIT_MS: Final = 500
 """How long a node waits for a membership claim before it bootstraps alone.
 
@@ -267,7 +267,7 @@ class Discovery:
         )
 
     async def serve(self, _: Call, request: bytes) -> bytes:
-        """Serve DescribeNode."""
+        """Serve DescribeNode with this node's identity, its cluster, and what it knows of the caller."""
         try:
             asking = NodeId(pb.DescribeNodeRequest.FromString(request).node_id)
         except DecodeError:
@@ -291,7 +291,7 @@ class Discovery:
         return response.SerializeToString()
 
     def _warn_of_old_list(self, remembered: Sequence[NodeId]) -> None:
-        """Warn if, with this configuration, a blank disk would form a cluster of its own."""
+        """Warn if the configured controllers are stale, so that a blank disk would form a new cluster."""
         listed = [node_id for node_id, _ in self._config.controllers]
         if self._config.bootstrap and remembered and listed != list(remembered):
             _log.warning(

@@ -69,6 +69,7 @@ class Drain:
             await self._ask_for(command)
 
     def _due(self, state: MetadataState) -> ReassignPartitions | None:
+        """Return the command for this round's moves, or None. Draining comes before balancing."""
         draining = [
             node_id
             for node_id in sorted(state.nodes)
@@ -100,6 +101,7 @@ class Drain:
     def _drain(
         state: MetadataState, draining: Sequence[NodeId], dead: Sequence[NodeId]
     ) -> list[Move]:
+        """Plan moves off the draining nodes, for the partitions that have a live majority."""
         relocation = Relocation(state, dead)
         moves: dict[int, Move] = {}
         for node_id in draining:

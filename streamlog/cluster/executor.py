@@ -76,7 +76,7 @@ class Executed:
 
 
 class Executor:
-    """Runs commands on the local replica of the metadata, if that is the leader."""
+    """Runs metadata commands on this node's replica of the metadata, if that replica is the leader."""
 
     def __init__(
         self,
@@ -158,7 +158,7 @@ class Executor:
         return () if state is None else state.dead_nodes(self._host.live_nodes())
 
     def _lost_voters(self, members: Membership) -> tuple[NodeId, ...]:
-        """Return the controllers whose registered metadata replica is not the one that votes."""
+        """Return the controllers that have lost their voting replica and registered a replacement."""
         return _nodes(
             replica
             for replica in (*members.voters, *members.old_voters)

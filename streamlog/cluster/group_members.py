@@ -42,7 +42,7 @@ _log = logging.getLogger(__name__)
 
 
 def desired_members(state: MetadataState) -> Membership:
-    """Return the desired members of group 0."""
+    """Return the desired members of the metadata's Raft group: controllers vote, other nodes learn."""
     initial_members = {
         replica.node_id: replica for replica in state.bootstrap_record.membership.voters
     }
@@ -66,7 +66,10 @@ def desired_members(state: MetadataState) -> Membership:
 async def change_metadata_members(
     view: ClusterView, group: ReplicatedGroup, host: GroupHost
 ) -> None:
-    """Step group 0 towards its desired members whenever this node leads it, until cancelled."""
+    """Move the metadata's Raft group towards its desired members while this node leads it.
+
+    This runs until it is cancelled.
+    """
     ends = RecentEnds()
     while True:
         target = None if view.state is None else desired_members(view.state)
@@ -91,7 +94,7 @@ class PartitionMoves:
         """The recent log ends of the moving groups that this node led in the last round."""
 
     async def run(self) -> None:
-        """Take steps whenever a partition is moving, until cancelled."""
+        """Advance the moves of the partitions that this node leads, until cancelled."""
         while True:
             state = self._view.state
             if state is None or not state.moving:
@@ -133,6 +136,7 @@ class PartitionMoves:
         *,
         may_begin: bool,
     ) -> SettledGroup | None:
+        """Take one step of a partition's move. Return the report for the metadata once it is complete."""
         target = partition.membership()
         try:
             ends = self._ends[partition.group_id]

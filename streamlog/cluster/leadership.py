@@ -68,15 +68,15 @@ class Leadership:
         return sum(moved)
 
     async def elect_preferred_leader(self, group: ReplicatedGroup) -> bool:
-        """Hand a partition that this node leads to its preferred leader now, if that is ready.
+        """Hand a partition that this node leads to its preferred leader now, if that node is ready.
 
-        Return whether it was handed over.
+        Return whether the partition was handed over.
         """
         target = self._preferred_leader_of(group) if group.established else None
         return target is not None and await transfer_leadership(group, [target])
 
     async def leave_out_of_service(self) -> None:
-        """Run one round of handing over everything, if this node is in maintenance or drained."""
+        """Try once to hand over every leadership, if this node is in maintenance or drained."""
         if self._in_service(self._node_id):
             return
         moved = await gather_bounded(
@@ -111,7 +111,7 @@ class Leadership:
         return len(led)
 
     async def hand_over(self, group_id: GroupId) -> bool:
-        """Hand over one group, and return whether that ended this node's leadership."""
+        """Transfer one Raft group's leadership to another node. Return whether this node lost it."""
         group = self._host.groups.get(group_id)
         if group is None or not group.established:
             return False

@@ -61,7 +61,7 @@ LEAD_PAUSE_MS: Final = 20
 and a candidate whose voters do not exist yet loses an election timeout.
 """
 CREATION_MS: Final = 5
-"""The time per replica of a round that a preferred leader gets before others stand for election.
+"""The head start that a preferred leader gets in the first election, per replica created in a round.
 
 Without it, the fastest node would lead all partitions of a large topic and keep the other nodes
 busy.
@@ -99,9 +99,11 @@ class LocalReplicas:
         self._lost: dict[GroupId, Partition] = {}
         self._unknown: dict[GroupId, None] = {}
         self._waiting: dict[GroupId, ReplicaId] = {}
+        """The replicas that are placed on this node but must not be created yet, by Raft group."""
         self._gone: dict[GroupId, ReplicaId] = {}
-        """Replicas that once existed here, while the store has their predecessor instead, because a
-        damaged journal forgot their creation.
+        """The replicas whose creation a damaged journal forgot, by Raft group.
+
+        They once existed on this node, but the store has their predecessors instead.
         """
         self._listeners: list[Callable[[], None]] = []
         self._removal_listeners: list[Callable[[GroupId], None]] = []
@@ -270,7 +272,7 @@ class LocalReplicas:
         return waiting
 
     async def _save(self, end: Position, due: Sequence[Partition]) -> None:
-        """Record that everything below `end` is carried out, except waiting replicas and `due`."""
+        """Save that the metadata below `end` is carried out, except for deferred creations and `due`."""
         waiting = dict(self._waiting)
         for partition in due:
             newest = self._newest(partition)
@@ -407,6 +409,7 @@ class LocalReplicas:
         return any(each.replica_id == own for each in (*partition.replicas, *partition.leaving))
 
     def _shall_lead(self, partition: Partition) -> bool:
+        """Return whether this node is the preferred leader of a partition that has never moved."""
         return partition.version == 0 and partition.preferred_leader == self._identity.node_id
 
     async def _create(self, partition: Partition, round_ms: int = 0) -> None:
@@ -445,6 +448,7 @@ class LocalReplicas:
             del self._by_topic[topic_id]
 
     def _report_lost(self, partition: Partition) -> None:
+        """Record that the partition's local replica is lost, and log that the first time."""
         known = partition.group_id in self._lost
         self._lost[partition.group_id] = partition
         if known:

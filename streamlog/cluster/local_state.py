@@ -39,18 +39,20 @@ _MAGIC: Final = b"SLCLSTR\0"
 
 @dataclass(frozen=True, slots=True)
 class LocalState:
-    """Content of `cluster.state`."""
+    """The content of the file `cluster.state`: the node's cluster, and which replicas it has created."""
 
     bootstrap_record: BootstrapRecord | None = None
     """The cluster that the node belongs to, or None while the directory is blank."""
     metadata_replica_id: ReplicaId | None = None
-    """The node's replica of group 0."""
+    """The id of the node's replica of the metadata (Raft group 0)."""
     metadata_group_created: bool = False
     created_through: Position = Position(0)
-    """The creations and removals of all metadata records below this offset were carried out."""
+    """The metadata offset below which all creations and removals of replicas were carried out."""
     waiting: tuple[tuple[GroupId, ReplicaId], ...] = ()
-    """Exceptions to `created_through`: replicas that were not created yet, because an older replica
-    had yet to leave this node, or was leaving it when this was saved.
+    """The replicas below `created_through` that were not created yet.
+
+    An older replica of the same partition had yet to leave this node, or was leaving it when this
+    state was saved.
     """
     creations_forgotten: bool = False
     """Whether part of the journal was unreadable. Replicas that were created after

@@ -89,9 +89,9 @@ class NodeAnswer:
     controllers: str = ""
     """The responding node's configured controllers, formatted by `controllers_text`."""
     heard_boot_id: int = 0
-    """The boot id of the live process that it sees under the asking node's id, or 0 for none."""
+    """The boot id of the live process that the responder sees under the caller's node id, or 0."""
     heard_lsn: int = 0
-    """The highest LSN up to which it has ever seen the asking node's journal reported durable."""
+    """The highest LSN up to which the responder has ever seen the caller's journal reported durable."""
     asker_removed: bool = False
     """Whether the asking node was removed from the responding node's cluster."""
     host: str = ""
@@ -129,7 +129,7 @@ def check_local_state(identity: Identity, recorded: BootstrapRecord | None) -> N
 
 
 def concerns(identity: Identity, answer: NodeAnswer) -> bool:
-    """Return whether the answer is about this node, and not its namesake in another cluster."""
+    """Return whether the answer is about this node, not a node of another cluster with the same id."""
     return 0 in {identity.cluster_id, answer.cluster_id} or identity.cluster_id == answer.cluster_id
 
 
@@ -254,7 +254,10 @@ def other_lists(config: NodeConfig, answers: Sequence[NodeAnswer]) -> Sequence[N
 
 
 def may_bootstrap(config: NodeConfig, answers: Sequence[NodeAnswer]) -> bool:
-    """Return whether this node may bootstrap. `answers` are the other controllers', all blank."""
+    """Return whether this node may form a new cluster.
+
+    `answers` come from the other controllers, which must all be blank.
+    """
     is_first = config.bootstrap and config.node_id == config.controllers[0][0]
     all_answer = len(answers) == len(config.controllers) - 1
     return is_first and all_answer and not other_lists(config, answers)
@@ -321,7 +324,7 @@ def check_heard_process(node_id: NodeId, boot_id: int, heard_boot_id: int) -> No
 def overtaken_refusal(
     identity: Identity, boot_id: int, registered: Node | None
 ) -> StreamlogError | None:
-    """Return IDENTITY_IN_USE if another start of the directory is registered under this node id."""
+    """Return IDENTITY_IN_USE if another start of this data directory has registered, or else None."""
     if registered is None or registered.boot_id == boot_id:
         return None
     return StreamlogError(
@@ -347,11 +350,11 @@ def check_not_removed(node_id: NodeId, answer: NodeAnswer) -> None:
 
 
 def check_running(node_id: NodeId, cluster_id: int, answer: NodeAnswer, *, alone: bool) -> None:
-    """Raise NODE_ID_TAKEN if this node was removed, or CLUSTER_MISMATCH if it formed a cluster
-    apart.
+    """Raise an error if another node's answer shows that this running node must stop.
 
-    `alone` means that no other node has registered in this node's cluster, and that `answer` comes
-    from a listed controller.
+    The reason is NODE_ID_TAKEN if this node was removed, and CLUSTER_MISMATCH if it formed a separate
+    cluster. `alone` means that no other node has registered in this node's cluster, and that `answer`
+    comes from a listed controller.
     """
     if answer.cluster_id == cluster_id:
         check_not_removed(node_id, answer)

@@ -73,7 +73,10 @@ class Operations:
         self._next_producer_id = self._producer_ids_end = 0
         self._producer_ids_lock = asyncio.Lock()
         self.before_putting_users: list[Callable[[Sequence[str]], Awaitable[None]]] = []
-        """Each gets the names of the users to create or replace, and may raise StreamlogError."""
+        """The hooks that get the names of users before those are created or replaced.
+
+        A hook may raise StreamlogError to refuse the change.
+        """
 
     # Topics and producers.
 
@@ -304,10 +307,10 @@ class Operations:
         return executed.access_changed, executed.metadata_offset
 
     def _check_version(self, what: str) -> None:
-        """Raise UNSUPPORTED_VERSION unless the cluster version allows the feature.
+        """Raise UNSUPPORTED_VERSION unless the cluster has the version that added Kafka's features.
 
-        The check is made here, because a metadata leader of an older release would ignore the
-        field.
+        `what` names the feature. The check is made here, because a metadata leader of an older release
+        would ignore the field.
         """
         if self._view.state is None or self._view.state.cluster_version < KAFKA:
             raise StreamlogError(
@@ -327,6 +330,7 @@ class Operations:
         return executed.topic
 
     async def _change(self, command: Command, timeout_ms: float | None = None) -> Executed:
+        """Execute a command on the metadata leader, and wait until this node's view shows it."""
         if self._view.cluster_id == 0:
             raise StreamlogError(
                 Reason.METADATA_UNAVAILABLE, "this node has not joined its cluster yet"

@@ -37,8 +37,10 @@ class NodeProblems:
     def __init__(self) -> None:
         self._open: dict[str, str] = {}
         self.security: Callable[[], NodeSecurity] | None = None
-        """Set by the owner of the certificates. Operators are warned of an unsecured node and of a
-        certificate that expires soon, but neither makes the node unready.
+        """A function that returns the node's security status. The owner of the certificates sets it.
+
+        Operators are warned of an unsecured node and of a certificate that expires soon, but neither
+        makes the node unready.
         """
 
     @property

@@ -61,9 +61,10 @@ class Registration:
         self._view, self._forwarding = view, forwarding
         self._clock, self._problems = clock, problems
         self.caught_up = asyncio.Event()
-        """Set when the view contains this start's registration. Whatever the view then lacks does
-        not exist. Before that, it may show the cluster as it was when this node was its only
-        member.
+        """An event that is set when the view contains the registration of this start of the node.
+
+        From then on, a topic or node that the view lacks does not exist. Before that, the view may show
+        the cluster as it was when this node was its only member.
         """
         self._first_new_group_id: int | None = None
 
@@ -93,7 +94,7 @@ class Registration:
 
     @property
     def _node(self) -> Node | None:
-        """This node as the metadata has it."""
+        """This node's entry in the applied metadata, or None if it has never registered."""
         return self._view.node(self._identity.node_id)
 
     def command(self, cluster_id: int) -> RegisterNode:
@@ -129,9 +130,10 @@ class Registration:
             await asyncio.sleep(PAUSE_MS / 1_000)
 
     async def keep(self, cluster_id: int, registered: Executed | None) -> None:
-        """Register, unless `registered` holds an earlier result, and then watch for a later start.
+        """Register this start of the node, and watch for a later start that supersedes it.
 
-        Raises StreamlogError if the node must stop.
+        `registered` is the result of a registration that was already made, if there is one. Raises
+        StreamlogError if the node must stop.
         """
         while True:
             executed = registered or await self.register(cluster_id)

@@ -204,6 +204,7 @@ async def _fetch_from_nobody(start: Position, end: Position) -> Copy:
 
 
 def _needs_copy(group: ReplicatedGroup, damaged: DamagedRange, *, waited: bool) -> bool:
+    """Return whether only a snapshot install can fix a damaged range that other replicas have deleted."""
     orders = cast("GroupLog", group.log).orders
     if group.creation.freed_by_snapshots or (orders and orders[-1].owns_start):
         return True

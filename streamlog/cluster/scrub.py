@@ -23,7 +23,7 @@ from streamlog.storage.history.history import History
 
 READ_BYTES: Final = 1 << 20
 FIRST_WITHIN_MS: Final = 600_000
-"""The first round begins within this time of the start, so that often restarted nodes scrub too."""
+"""The longest delay before the first round, so that nodes that restart often are scrubbed too."""
 
 _LOG = logging.getLogger(__name__)
 

@@ -15,7 +15,10 @@ CHANGES_MAX: Final = 1_024
 
 
 class TopicChanges:
-    """The latest changes of topics on one node. A reader keeps a `mark`, and passes it to `since`."""
+    """The latest changes of topics on one node.
+
+    A reader remembers `TopicChanges.mark`, and later passes it to `TopicChanges.since`.
+    """
 
     def __init__(self) -> None:
         self._newest_first: deque[tuple[int, str]] = deque(maxlen=CHANGES_MAX)
@@ -23,7 +26,7 @@ class TopicChanges:
         """The number of changes so far."""
 
     def since(self, mark: int) -> dict[int, str] | None:
-        """Return the names, by id, of the topics that were created, changed or deleted since then.
+        """Return the names, by id, of the topics created, changed or deleted after the given count.
 
         Return None if that is not known, in which case any topic may have changed. The name is empty
         if the topic was deleted before anyone on this node could see it.
@@ -33,13 +36,13 @@ class TopicChanges:
         return dict(islice(self._newest_first, self.mark - mark))
 
     def add(self, records: Iterable[Record], before: MetadataState, after: MetadataState) -> None:
-        """Take note of the records that have led from one state to the other."""
+        """Remember which topics the records changed. They led from the state `before` to `after`."""
         for topic_id in dict.fromkeys(each for one in records for each in topics_changed_by(one)):
             topic = after.topics.get(topic_id) or before.topics.get(topic_id)
             self._newest_first.appendleft((topic_id, topic.name if topic else ""))
             self.mark += 1
 
     def add_unknown(self) -> None:
-        """Take note that any topic may have changed, for example because a snapshot was loaded."""
+        """Record that any topic may have changed, for example because a snapshot was loaded."""
         self._newest_first.clear()
         self.mark += 1

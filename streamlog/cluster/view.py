@@ -86,7 +86,7 @@ class ClusterView:
 
     @property
     def metadata_offset(self) -> Position:
-        """Position of group 0 below which everything was applied here."""
+        """The offset of the metadata log below which this node has applied every record."""
         return self._metadata_offset
 
     @property
@@ -159,7 +159,7 @@ class ClusterView:
         return len(self._others) + 1 - sharing
 
     def purpose_of(self, topic: Topic) -> str:
-        """Return what a topic was created for."""
+        """Return a topic's purpose, which marks the topics that store a queue or a stream."""
         return self._state.purpose_of(topic) if self._state else topic.config.purpose
 
     def settings_for(self, purpose: str) -> dict[str, str]:
@@ -198,7 +198,7 @@ class ClusterView:
         return self._state is not None and self._state.cluster_version >= version
 
     def deleted_groups(self, group_ids: Iterable[GroupId]) -> list[GroupId]:
-        """Return those of the Raft groups whose topics were deleted. This visits all partitions."""
+        """Return the ids in `group_ids` whose topics were deleted. This visits all partitions."""
         if (state := self._state) is None:
             return []
         existing = {each.group_id for topic in state.topics.values() for each in topic.partitions}
@@ -206,7 +206,7 @@ class ClusterView:
         return [each for each in group_ids if each < state.next_group_id and each not in existing]
 
     async def changed(self) -> None:
-        """Wait for the next change. Callers check their condition in a loop."""
+        """Wait for the next change of the metadata. Callers check their condition in a loop."""
         waiter: Future[None] = get_running_loop().create_future()
         self._waiting[waiter] = None
         try:
@@ -224,7 +224,7 @@ class ClusterView:
         self._cluster_id = cluster_id
 
     def remember(self, addresses: Mapping[NodeId, RememberedAddress]) -> None:
-        """Use these addresses, each until the metadata is applied up to its `known_at`."""
+        """Use node addresses from the unapplied metadata log, each until its record is applied."""
         self._remembered = dict(addresses)
         self._forget_remembered()
         self._list_others()
@@ -268,6 +268,7 @@ class ClusterView:
                 waiter.set_result(None)
 
     def _forget_remembered(self) -> bool:
+        """Drop the remembered addresses that the applied metadata now has. Return whether any was."""
         known = [n for n, at in self._remembered.items() if at.known_at <= self._metadata_offset]
         for node_id in known:
             del self._remembered[node_id]
@@ -281,6 +282,6 @@ class ClusterView:
 
 
 def require_version(view: ClusterView, what: str, needed: int) -> None:
-    """Raise UNSUPPORTED_VERSION unless the cluster has the version that these things need."""
+    """Raise UNSUPPORTED_VERSION unless the cluster has version `needed`. `what` names the feature."""
     if (version := view.state.cluster_version if view.state else 0) < needed:
         raise StreamlogError(Reason.UNSUPPORTED_VERSION, version_needed(what, needed, version))

@@ -34,7 +34,10 @@ _UNMARKED: Final = (
     (re.compile(rb"([\t\n\r\x20-\x7e]\0){2}"), "utf-16-le"),
     (re.compile(rb"(\0[\t\n\r\x20-\x7e]){2}"), "utf-16-be"),
 )
-"""Two ASCII characters in UTF-16, which is how a file without a mark begins (RFC 4627, section 3)."""
+"""Patterns for two ASCII characters in UTF-16, which reveal a file without a byte-order mark.
+
+See RFC 4627, section 3.
+"""
 _PEM_BLOCK: Final = re.compile(r"(-----BEGIN ([A-Z0-9 ]{1,64})-----)([^-]*)(-----END \2-----)")
 _PEM_FOR_OPENSSL: Final = re.compile(
     rb"(?m)^(\xef\xbb\xbf)?-----BEGIN [A-Z0-9 ]+-----[\0-\t\v- \x80-\xff]*\n"
@@ -45,7 +48,7 @@ class UnusableFile(ValueError):
     """A file cannot be used. The message completes a sentence that begins with the file's name."""
 
     def about(self, name: object) -> str:
-        """Return the whole sentence."""
+        """Return the complete error message for the file with this name."""
         if isinstance(self.__cause__, OSError):
             return f"cannot read {name}: {self.__cause__.strerror}"
         return f"{name} {self}"

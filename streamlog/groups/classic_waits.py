@@ -18,7 +18,10 @@ from consumer_groups.records import (
 from consumer_groups.types import GroupName, MemberId
 
 PENDING_IDS_MAX: Final = 10_000
-"""Above this limit, the oldest pending id is forgotten, and its client asks for another."""
+"""The most member ids that are issued but not used yet.
+
+Above this limit, the oldest one is forgotten, and its client asks for another.
+"""
 
 
 class ClassicWaits:

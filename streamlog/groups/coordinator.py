@@ -182,7 +182,7 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
         await self._execute(Leave(session.group, session.member_id, self._clock.wall_ms()))
 
     def assignment(self, session: MemberSession) -> tuple[MemberAssignment, MemberInfo]:
-        """Return the committed assignment that the member is sent now, and its description.
+        """Return the assignment to send to the member now, and the member's details.
 
         A new grant carries the offset to start from. So it is withheld while an open transaction may
         still change that offset.
@@ -219,7 +219,7 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
         self.refresh_if_changed(name, catalog)
 
     async def stage(self, command: StageOffsets) -> None:
-        """Store the offsets of a transaction. The command is queued before this first waits."""
+        """Stage the offsets of a transaction. The command is queued before the first `await` suspends."""
         await self._execute(command)
         self.refresh_if_changed(command.caller.group, command.catalog)
 
@@ -302,11 +302,11 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
         return found or (0.0, 0.0)
 
     def held(self, name: GroupName, member_id: MemberId) -> dict[Held, int]:
-        """Return the records that a connected member reports, and for how many milliseconds."""
+        """Return the offset ranges that a connected member is working on, and for how many ms."""
         return {} if self._lead is None else self._lead.held(name, member_id)
 
     def note_held(self, session: MemberSession, held: Iterable[Held]) -> None:
-        """Keep the records that the member's heartbeat reports."""
+        """Store the offset ranges that the member's heartbeat reports as being worked on."""
         session.held.report(held, self._clock.monotonic_ms())
 
     def findings(self, name: GroupName) -> tuple[Finding, ...]:

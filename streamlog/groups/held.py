@@ -1,4 +1,4 @@
-"""The records that a member says it is working on, and for how long it has said so.
+"""Tracks the records that a member reports it is working on, and for how long it has reported them.
 
 This is the evidence by which operators learn which record a consumer hangs on. It is kept in memory
 with the member's stream, so a new coordinator learns it again from the next heartbeats.
@@ -15,7 +15,7 @@ HELD_MAX: Final = 32
 
 
 class Held(NamedTuple):
-    """A range of offsets in one partition. The end is exclusive."""
+    """A range of offsets in one partition that a member is working on. The end is exclusive."""
 
     topic_id: int
     partition: int
@@ -24,7 +24,7 @@ class Held(NamedTuple):
 
 
 class HeldRecords:
-    """The last report of one member."""
+    """The offset ranges that one member last reported as in progress, with the age of each."""
 
     def __init__(self) -> None:
         self._since_ms: dict[Held, float] = {}

@@ -41,13 +41,13 @@ class Unread(NamedTuple):
 
 
 class GroupLagReader:
-    """Asks partition leaders, including this node, what follows each committed offset."""
+    """Measures lag by asking partition leaders, including this node, what follows committed offsets."""
 
     def __init__(self, calls: LeaderCalls) -> None:
         self._calls = calls
 
     async def read(self, positions: Iterable[GroupPosition]) -> dict[Place, Unread]:
-        """Return what is unread after each position. Positions without an answer are omitted."""
+        """Return the unread backlog after each position. Positions without an answer are omitted."""
         by_node: dict[NodeId, list[Place]] = {}
         asked: dict[Place, None] = {}
         for count, position in enumerate(positions, start=1):

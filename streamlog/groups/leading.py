@@ -52,7 +52,7 @@ _log = logging.getLogger(__name__)
 
 
 class Leading:
-    """Runs the timers, member sessions and topic refreshes of one term."""
+    """Runs a group coordinator's timers, member sessions and topic refreshes for one term as leader."""
 
     def __init__(
         self,
@@ -174,7 +174,10 @@ class Leading:
             self._deadlines.progressed(session.group, session.member_id, now_ms)
 
     def polled(self, name: GroupName, member_id: MemberId) -> None:
-        """Record contact and progress. Kafka's consumers leave by themselves when they stall."""
+        """Record a request of a Kafka consumer as both contact and progress.
+
+        Kafka's consumers leave their group by themselves when they stall.
+        """
         now_ms = self._clock.monotonic_ms()
         self._deadlines.heard(name, member_id, now_ms)
         self._deadlines.progressed(name, member_id, now_ms)
@@ -192,14 +195,14 @@ class Leading:
         self.classic.end()
         self.commits.refuse()
 
-    # What operators ask.
+    # Queries for operators.
 
     def vitals(self, name: GroupName, member_id: MemberId) -> tuple[float, float] | None:
         """Return the milliseconds since the member's last contact and since its last progress."""
         return self._deadlines.vitals(name, member_id, self._clock.monotonic_ms())
 
     def held(self, name: GroupName, member_id: MemberId) -> dict[Held, int]:
-        """Return the records that a connected member reports, and for how many milliseconds."""
+        """Return the offset ranges that a connected member is working on, and for how many ms."""
         session = self._sessions.get(name, {}).get(member_id)
         return {} if session is None else session.held.durations_ms()
 

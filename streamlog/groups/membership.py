@@ -39,9 +39,9 @@ from streamlog.v1 import group_service_pb2 as pb
 from streamlog.v1.error_pb2 import Error
 
 STREAMS_MAX: Final = 10_000
-"""The limit of a node, which is divided among its users."""
+"""The most Membership streams per node. The limit is divided among the node's users."""
 JOIN_TIMEOUT_MS: Final = 30_000
-"""A stream that has not sent `join` by then is ended."""
+"""How long a new stream may take to send `join` before it is ended."""
 SEND_TIMEOUT_MS: Final = 30_000
 
 CALL: Final = "GroupService/Membership"
@@ -132,7 +132,7 @@ class _Part:
         self._send_due_s: float | None = None
         """The deadline of the send in progress."""
         self._send_timer: asyncio.TimerHandle | None = None
-        """One timer serves many sends, because it keeps running when a send ends in time."""
+        """The timer that detects a blocked send. It keeps running after a send, so it serves many."""
 
     # Requests from the member.
 

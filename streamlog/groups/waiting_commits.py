@@ -26,13 +26,13 @@ WAITING_MAX: Final = 10_000
 COMMAND_SIZE_MAX: Final = 128 << 10
 """The most characters of metadata in one command, unless its only commit has more."""
 OFFSET_SIZE: Final = 64
-"""Each offset adds this much to the size of a command, in addition to its metadata."""
+"""How much each offset adds to the size of a command, in addition to its metadata."""
 
 _Waiting = tuple[MemberCommit, "asyncio.Future[None]"]
 
 
 class WaitingCommits:
-    """The commits that wait for their decision, during one term as the leader."""
+    """Queues members' offset commits and executes them in batches, during one term as the leader."""
 
     def __init__(
         self,
@@ -41,7 +41,7 @@ class WaitingCommits:
         not_leader: Callable[[], Exception],
         start: Callable[[Coroutine[object, object, None], str], object],
     ) -> None:
-        """Take `start`, which starts a task. That task may outlast the term, to learn an outcome."""
+        """`start` starts a background task, which may outlast the term to learn a commit's outcome."""
         self._lost = LeadershipLost(group.creation.group_id, group.term)
         self._execute, self._not_leader, self._start = execute, not_leader, start
         self._loop = asyncio.get_running_loop()

@@ -165,7 +165,7 @@ class BatchHeader(NamedTuple):
 
     @property
     def slot_bits(self) -> int:
-        """The `slot_bits` of the log that the frame was built for."""
+        """How many low bits of a position count control entries in the frame's Raft log."""
         if self.format_and_flags & HAS_DELETE_HORIZON:
             return 0
         return self.delete_horizon_ms >> SLOT_BITS_AT & SLOT_BITS_MASK
@@ -222,9 +222,7 @@ class BatchHeader(NamedTuple):
 
 
 class ProducerFields(Protocol):
-    """The header fields that a producer sets. RecordBatch, BatchHeader and BatchDraft all have
-    them.
-    """
+    """The header fields that a producer sets, as RecordBatch, BatchHeader and BatchDraft have them."""
 
     @property
     def format_and_flags(self) -> int: ...
@@ -367,7 +365,7 @@ class BatchDraft:
     def frame(
         self, base: int, term: int, append_time_ms: int | None = None, *, slot_bits: int = 0
     ) -> bytes:
-        """Return the frame to store at position `base` in `term`, with the append time if given."""
+        """Build the bytes to store at Raft position `base` in `term`, with the append time if given."""
         if append_time_ms is not None:
             return self.stamped(append_time_ms).frame(base, term, slot_bits=slot_bits)
         slot = self.delete_horizon_ms
@@ -503,7 +501,7 @@ def read_place(buffer: bytes, position: int) -> tuple[int, int, int]:
 
 
 def read_positions(buffer: bytes, at: int) -> tuple[int, int, int]:
-    """Return the same as `read_place`, but with positions in the Raft log in place of offsets."""
+    """Return the size of the frame at `at`, and its start and end as positions in the Raft log."""
     length, base, end = read_place(buffer, at)
     try:
         flags, slot = _SLOT.unpack_from(buffer, at)
@@ -513,7 +511,7 @@ def read_positions(buffer: bytes, at: int) -> tuple[int, int, int]:
 
 
 def with_offsets(frames: bytes, slot_bits: int) -> bytes:
-    """Return whole frames without those that take no offset. Usually nothing has to be copied."""
+    """Return the frames without the control frames that take no offset. This seldom needs a copy."""
     if not slot_bits or ((codec := compiled_frames.codec) and codec.has_only_data(frames)):
         return frames
     kept: list[bytes] = []

@@ -35,6 +35,8 @@ previous release.
 | 18 | queues and the hub as parts of transactions (ADR 74) |
 | 18 | the backlogs of MQTT sessions on disk (ADR 75) |
 | 18 | the setting `purpose` of topics, which raising the version gives to existing ones |
+| 19 | a check that a new user inherits no MQTT sessions of a deleted one, even during a failover |
+| 19 | queues that refuse publishes report how much of a repeated batch they have stored |
 | 20 | MQTT sessions in several hubs (ADR 77) |
 
 A new cluster starts with the newest version that its first node supports.
@@ -78,8 +80,9 @@ USER_REVIEWS: Final = 19
 COUNTED_REPEATS: Final = 19
 SPREAD_SESSIONS: Final = 20
 NEWEST: Final = 20
-"""The newest version that this release supports. New features check
-`MetadataState.cluster_version`.
+"""The newest cluster version that this release supports.
+
+Before it uses a feature, code checks `MetadataState.cluster_version` instead.
 """
 
 

@@ -13,8 +13,10 @@ from typing import Final, NamedTuple
 PREFIX: Final = "streamlog.dlq."
 QUEUE_HEADER: Final = PREFIX + "queue"
 TIMESTAMP_HEADER: Final = PREFIX + "timestamp_ms"
-"""Only a queue's dead letters have this header and QUEUE_HEADER. It holds the original timestamp,
-because their own timestamp is the time at which they were given up.
+"""The header with the original record's timestamp. Only a queue's dead letters have it.
+
+The dead letter's own timestamp is the time at which the queue gave the message up. `QUEUE_HEADER`
+is also specific to queues.
 """
 ERROR_CHARACTERS_MAX: Final = 1_000
 """The length at which the header `error` is truncated."""
@@ -39,7 +41,7 @@ def dead_letter_headers(
     error: str,
     time_ms: int,
 ) -> tuple[Header, ...]:
-    """Return the record's own headers, followed by those that describe its origin and failure.
+    """Return the record's own headers, followed by headers that describe its origin and failure.
 
     Dead-letter headers from an earlier failure are replaced, so that they do not pile up when a
     record fails repeatedly.

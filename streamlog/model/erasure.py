@@ -11,11 +11,14 @@ KEY_BYTES_MAX: Final = 512 << 10
 """The largest total size of the keys in one erasure."""
 REFERENCE_LENGTH_MAX: Final = 200
 _DISTINCTIVE_BYTES: Final = 6
-"""A shorter key, such as 12, can be part of a reference by chance."""
+"""The shortest key that is searched for inside a reference. A key such as 12 may occur by chance."""
 
 
 def reference_problem(reference: str, keys: Sequence[bytes]) -> str | None:
-    """Return why a report cannot carry this reference, or None. The text never quotes a key."""
+    """Return why an erasure's report cannot show this reference text, or None if it can.
+
+    The result never quotes a key.
+    """
     if len(reference) > REFERENCE_LENGTH_MAX or not reference.isprintable():
         return (
             f"the reference must be one line of at most {REFERENCE_LENGTH_MAX} printable characters"

@@ -49,6 +49,7 @@ class ReasonInfo:
     """The next step for the receiver of the error."""
     retriable: bool = False
     indefinite: bool = False
+    """Whether the operation may have taken effect despite the error."""
     metadata: tuple[str, ...] = ()
     """The metadata keys that an error with this reason may carry. Each is optional."""
 
@@ -798,8 +799,9 @@ class Reason(Enum):
 
 
 _TEXT_CHARACTERS_MAX: Final = 65_536
-"""The length at which an error's texts are truncated. They may quote a request, and searching
-megabytes for passwords would block the node.
+"""The length at which an error's texts are truncated.
+
+They may quote a request, and searching megabytes for passwords would block the node.
 """
 
 

@@ -6,7 +6,7 @@ from collections.abc import Container
 
 PORT_MAX = 65_535
 HOST_NAME = re.compile(r"(?![0-9]+$)[A-Za-z0-9][A-Za-z0-9._-]{0,252}")
-"""A host's name is never a number, so that commands can tell it from a node's id."""
+"""The pattern of a host's name. It is never a number, so that commands can tell it from a node's id."""
 _HOST = re.compile(r"(\[[0-9A-Fa-f:.%]{2,64}\]|[A-Za-z0-9]([A-Za-z0-9._-]{0,251}[A-Za-z0-9])?)")
 
 

@@ -17,7 +17,10 @@ _CAUSES: Final = (
 
 
 def json_advice(rest: str) -> str:
-    """Return advice, after a semicolon, for text that begins where the parser stopped; or nothing."""
+    """Return "; " and advice on a common JSON mistake, or "" if none is recognized.
+
+    `rest` is the text from the position at which the parser stopped.
+    """
     return next((f"; {advice}" for form, advice in _CAUSES if re.match(form, rest)), "")
 
 

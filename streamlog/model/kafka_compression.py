@@ -112,6 +112,7 @@ def _zstd(payload: bytes, bytes_max: int) -> bytes:
 
 
 def _block_numbers(bytes_max: int) -> Iterator[int]:
+    """Yield the numbers of the allowed blocks, and raise MalformedPayload if the caller needs more."""
     blocks_max = BLOCKS_MAX * bytes_max // RECORDS_BYTES_MAX
     yield from range(blocks_max)
     raise MalformedPayload(f"the records are compressed in more than {blocks_max} blocks")

@@ -7,12 +7,12 @@ from base64 import urlsafe_b64decode, urlsafe_b64encode
 
 
 def cluster_id_text(cluster_id: int) -> str:
-    """Return the id's 16 bytes in URL-safe base64. Native clients see them in hexadecimal."""
+    """Return a cluster id as Kafka shows it, in URL-safe base64. Native clients see it in hexadecimal."""
     return urlsafe_b64encode(cluster_id.to_bytes(16)).decode().rstrip("=")
 
 
 def topic_uuid(cluster_id: int, topic_id: int) -> bytes:
-    """Return eight bytes of the cluster's id, followed by the topic's id.
+    """Return a topic's Kafka UUID: eight bytes of the cluster's id, followed by the topic's id.
 
     The first bits are 01, so that no id is one that Kafka reserves, or begins with "-" in base64,
     which Kafka's tools would take for an option.
@@ -21,8 +21,10 @@ def topic_uuid(cluster_id: int, topic_id: int) -> bytes:
 
 
 def native_cluster_id(text: str, uuid: bytes) -> str | None:
-    """Return a Kafka cluster's id in hexadecimal, if the id of one of its topics shows that it is a
-    streamlog cluster."""
+    """Convert a Kafka cluster id to streamlog's hexadecimal form, if it is a streamlog cluster's.
+
+    `uuid` is the id of one of the cluster's topics, which shows whether it is. Otherwise return None.
+    """
     if not re.fullmatch(r"[A-Za-z0-9_-]{22}", text):
         return None
     found = urlsafe_b64decode(text + "==")

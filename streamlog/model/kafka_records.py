@@ -32,7 +32,7 @@ from streamlog.model.varint import zigzag_varint
 from streamlog.v1.record_pb2 import Record, RecordSet
 
 PIECE_BYTES: Final = 1024 * 1024
-"""`kafka_to_native` ends a RecordSet with the record that reaches this many bytes of input."""
+"""The amount of input after which `kafka_to_native` ends a RecordSet, at the end of a record."""
 
 
 class KafkaRecord(NamedTuple):
@@ -160,7 +160,7 @@ def native_to_kafka(serialized: bytes, header: BatchHeader | None = None) -> byt
 
 
 def kafka_record_bytes(record: KafkaRecord) -> bytes:
-    """Return the record as it stands in a batch, with its length before it."""
+    """Encode a record as it is stored in a Kafka batch, with its length before it."""
     fields = [
         b"\0",
         zigzag_varint(record.timestamp_delta_ms),

@@ -1,5 +1,4 @@
-"""Defines the keys and signatures that a certificate may have, so that both TLS libraries can use
-it.
+"""Defines the keys and signatures that a certificate may have, so that both TLS libraries can use it.
 
 gRPC brings its own TLS library, BoringSSL, which supports fewer algorithms than the OpenSSL behind
 Python's `ssl`. It loads some certificates that it then cannot use, and just closes each connection.
@@ -77,7 +76,7 @@ def key_type(certificate: bytes) -> str:
 
 
 def has_supported_signature(certificate: bytes) -> bool:
-    """Return whether both libraries know the algorithm with which the certificate is signed."""
+    """Return whether both OpenSSL and BoringSSL support the certificate's signature algorithm."""
     try:
         (_, algorithm), *parameters = _elements(_signed_fields(certificate)[1][1])
         if algorithm.hex() != _RSA_PSS:

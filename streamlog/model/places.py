@@ -52,8 +52,10 @@ Zoned = Callable[[datetime], datetime]
 
 @dataclass(frozen=True, slots=True)
 class Place:
-    """A position in a log. Depending on `kind`, `number` is an offset, a number of records before
-    the end, or a time in Unix milliseconds.
+    """A position in a log as a user wrote it, before it is resolved to an offset.
+
+    Depending on `kind`, `number` is an offset, a number of records before the end, or a time in Unix
+    milliseconds.
     """
 
     kind: Literal["start", "end", "offset", "last", "time"]

@@ -22,7 +22,7 @@ from ipaddress import IPv4Address, IPv6Address
 from typing import Final, NamedTuple
 
 HEADER_BYTES_MAX: Final = 4_096
-"""The clouds' load balancers send about a hundred bytes."""
+"""The largest PROXY header that is accepted. Cloud load balancers send about a hundred bytes."""
 _TEXT: Final = b"PROXY "
 _TEXT_BYTES_MAX: Final = 107
 _TEXT_FAMILIES: Final = {"TCP4": IPv4Address, "TCP6": IPv6Address}
@@ -33,7 +33,7 @@ _BINARY_FAMILIES: Final = {0x11: (IPv4Address, 4), 0x21: (IPv6Address, 16)}
 
 
 class ProxyHeader(NamedTuple):
-    """A complete header."""
+    """A parsed header of the PROXY protocol: its size, and the client's address."""
 
     size_bytes: int
     client: tuple[str, int] | None
@@ -41,7 +41,7 @@ class ProxyHeader(NamedTuple):
 
 
 def begins_header(data: bytes) -> bool:
-    """Return whether the data has the signature of a header. No client's first bytes have it."""
+    """Return whether the data begins with a PROXY signature, which no client's first bytes do."""
     return data.startswith((_TEXT, _BINARY))
 
 

@@ -16,14 +16,17 @@ _SEGMENT_BYTES: Final = {QUEUE: 15 << 20, STREAM: 31 << 20}
 
 
 def settings_for(purpose: str, *, is_known: bool) -> dict[str, str]:
-    """Return the settings of a new topic. `is_known` says whether all nodes know `purpose`."""
+    """Return the settings of a new topic that stores a queue or a stream.
+
+    `is_known` says whether all nodes know the setting `purpose`.
+    """
     kept = {"retention.ms": "-1", "retention.bytes": "-1"}
     kept["segment.bytes"] = str(_SEGMENT_BYTES[purpose])
     return kept | {PURPOSE: purpose} if is_known else kept
 
 
 def former_purpose(name: str, config: TopicConfig) -> str:
-    """Return the purpose of a topic that may be older than the setting."""
+    """Return a topic's purpose, inferred from its segment size if it is older than that setting."""
     if config.purpose != GENERAL:
         return config.purpose
     if config.segment_bytes == _SEGMENT_BYTES[QUEUE] and name.startswith(STORED_PREFIX):
@@ -32,12 +35,12 @@ def former_purpose(name: str, config: TopicConfig) -> str:
 
 
 def with_purpose(name: str, settings: Mapping[str, str]) -> dict[str, str]:
-    """Return the settings of an older topic with its purpose."""
+    """Return a topic's settings with the setting `purpose` added, if one can be inferred."""
     purpose = former_purpose(name, TopicConfig.from_stored(settings))
     return {**settings} if purpose == GENERAL else {**settings, PURPOSE: purpose}
 
 
 def without_purpose(name: str, settings: Mapping[str, str]) -> dict[str, str]:
-    """Leave the purpose out if `with_purpose` finds it again, so that older releases accept the rest."""
+    """Remove the setting `purpose` if it can be inferred, so that older releases accept the rest."""
     rest = {key: text for key, text in settings.items() if key != PURPOSE}
     return rest if with_purpose(name, rest) == settings else {**settings}

@@ -25,9 +25,10 @@ _DECIMAL: Final = re.compile(rb"[+-]?(\d+(\.\d*)?|\.\d+)([eE][+-]?\d+)?")
 Bounds = tuple[float, float]
 """The least and the greatest number of a range, both inclusive."""
 Subject = str | int | None
-"""A subject is the part of a record that a condition tests. A string selects the headers with that
-name. An integer selects a word of the key, and counts from the end if it is negative. None selects
-all words of the key.
+"""The part of a record that a condition tests.
+
+A string selects the headers with that name. An integer selects a word of the key, and counts from
+the end if it is negative. None selects all words of the key.
 """
 
 
@@ -80,7 +81,7 @@ def passes(wanted: RecordFilter, record: Record) -> bool:
 
 
 def values_by_subject(record: Record) -> dict[Subject, list[bytes]]:
-    """Return the values of all subjects that the record has."""
+    """Return the record's testable values, by header name and by position of a word in its key."""
     words = _words(record.key)
     values: dict[Subject, list[bytes]] = {None: words}
     for index, word in enumerate(words):

@@ -36,7 +36,7 @@ from streamlog.v1 import record_pb2
 ZSTD_LEVEL: Final = 1
 WINDOW_BYTES_MAX: Final = 8 * 1024 * 1024
 COMPRESS_FROM_BYTES: Final = 256
-"""Smaller record sets are stored uncompressed, because zstd would save too little."""
+"""The size from which a record set is compressed. Below it, zstd would save too little."""
 RECORD_TAG: Final = 0x0A
 """The Protobuf tag of the field RecordSet.records."""
 HEADERS_MAX: Final = 255
@@ -46,7 +46,7 @@ KAFKA_HEADERS_MAX: Final = 65_536
 """
 
 _MESSAGE_TAGS: Final = b"\x0a\x8a\x1a\x9a"
-"""Each record and header begins with one of these bytes; a tag may be a padded varint."""
+"""The bytes with which a serialized record or header can begin. A tag may be a padded varint."""
 _UNCOUNTED_MAX: Final = 1 << 19
 """The most records and headers that are parsed without being counted first. They take about 50 MiB.
 """
@@ -54,7 +54,7 @@ _SPARE_HEADERS: Final = _UNCOUNTED_MAX + KAFKA_HEADERS_MAX
 """How many headers the records of a stored payload may have beyond HEADERS_MAX each, in total. A
 payload that was converted from Kafka's format holds at most 1 MiB of records, and one more record."""
 _WALKED_FROM_BYTES: Final = 256 * 1024
-"""A shorter record's headers are counted by parsing it."""
+"""The record size from which headers are counted by scanning fields. Smaller records are parsed."""
 _FIXED_BYTES: Final = {1: 8, 5: 4}
 """The size of a fixed-width Protobuf value, by wire type."""
 ZSTD_MAGIC: Final = b"\x28\xb5\x2f\xfd"
@@ -95,7 +95,10 @@ def encode_payload(
 
 
 def encode_serialized(plain: bytes, compressor: zstandard.ZstdCompressor | None) -> EncodedPayload:
-    """Do the same as `encode_payload` for a RecordSet that is already serialized."""
+    """Compress a serialized RecordSet if a compressor is given and that saves space.
+
+    Raises ValueError above 64 MiB.
+    """
     if len(plain) > PAYLOAD_BYTES_MAX:
         raise ValueError(f"record set of {len(plain)} bytes, at most {PAYLOAD_BYTES_MAX}")
     if compressor is not None and len(plain) >= COMPRESS_FROM_BYTES:
@@ -181,7 +184,10 @@ def decode_payload(
 
 
 def _check_counts(plain: bytes, spare_headers: int) -> None:
-    """Refuse what would take gigabytes to parse. Ordinary payloads cost no work per record."""
+    """Raise MalformedPayload if parsing the payload's records and headers would take gigabytes.
+
+    Ordinary payloads cost no work per record.
+    """
     if len(plain) <= 2 * _UNCOUNTED_MAX:
         return
     if len(plain) - len(plain.translate(None, _MESSAGE_TAGS)) <= _UNCOUNTED_MAX:

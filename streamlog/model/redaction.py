@@ -26,7 +26,10 @@ _LOGIN_WITH_SPACES: Final = re.compile(
 )
 _PORT: Final = re.compile(r"[0-9]{1,5}\b")
 _GUESSED_SPACES_MAX: Final = 2
-"""With more spaces than this before something like an e-mail address, a text counts as a sentence."""
+"""The most spaces in a password before a host that looks like an e-mail domain.
+
+With more spaces, the text counts as a sentence.
+"""
 _ORACLE_LOGIN: Final = re.compile(
     r"""(jdbc:oracle:\w{1,10}:)[^\s/@:]{1,130}+/
     (?:\\?"[^"\n]{0,1024}+"|\\?"[^"\n@]{0,1024}+|(?:(?!jdbc:oracle:)[^\s"])*)(?=@)""",
@@ -79,7 +82,10 @@ def redact_urls(text: str) -> str:
 
 
 def redacted_start(text: str, characters_max: int) -> str:
-    """Return the start of the text without secrets. The rest of a long text is not parsed."""
+    """Return the first `characters_max` characters of the text, with secrets redacted.
+
+    The rest of a long text is not parsed.
+    """
     start = text[:characters_max]
     # A login is recognized by its end, so an end that was cut off is put back for the moment.
     end = "@" if text.find("@", characters_max) >= 0 else ""

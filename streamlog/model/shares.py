@@ -38,20 +38,21 @@ def room(limit: int, used: int, held: int) -> int:
 
 
 def counted(limit: int, holdings: Iterable[int]) -> int:
-    """Return the `used` to pass to `room` where a user can exceed the limit without being asked.
+    """Return the users' total for `room`, with each user's holding capped at the limit.
 
-    What one user holds beyond the limit is left out, so it does not take the reserve from others.
+    Use it where a user can exceed the limit without being asked. The excess is left out, so that it
+    does not take the reserve from others.
     """
     return sum(min(held, limit) for held in holdings)
 
 
 def limit_within(maximum: int) -> int:
-    """Return the limit whose reserve still fits below a maximum that cannot be exceeded."""
+    """Return the largest limit that, together with its reserve, stays within a hard maximum."""
     return maximum - maximum // (RESERVE_DIVISOR + 1)
 
 
 def explain(user: str, held: int) -> str:
-    """Return a clause to append to the message of a refusal. It is empty for `ANONYMOUS`."""
+    """Return a clause about the user's share, for a refusal's message. It is empty for `ANONYMOUS`."""
     if user == ANONYMOUS:
         return ""
     return f" ({user} holds {held:,}, and the reserve is kept for users who hold less)"
@@ -115,5 +116,5 @@ class Shares:
             self.give(user, amount)
 
     def explain(self, user: str) -> str:
-        """Return a clause to append to the message of a refusal."""
+        """Return a clause about the user's share, to append to the message of a refusal."""
         return explain(user, self.held(user))

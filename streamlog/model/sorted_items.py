@@ -12,7 +12,7 @@ from itertools import chain
 from typing import Any, Final, Generic, TypeVar
 
 CHUNK_ITEMS: Final = 256
-"""Every chunk but the last has at least this many items. All have fewer than twice as many."""
+"""The fewest items in any chunk but the last. Every chunk has fewer than twice as many."""
 
 Item = TypeVar("Item")
 
@@ -55,6 +55,7 @@ class SortedItems(Generic[Item]):
         return self._replaced(self._key(item), [])
 
     def _find(self, key: Any) -> tuple[int, int, int]:
+        """Return the index of the key's chunk, and the slice of that chunk that has the key, if any."""
         number = bisect_right(self._chunks, key, lo=1, key=lambda chunk: self._key(chunk[0])) - 1
         chunk = self._chunks[number]
         start = bisect_left(chunk, key, key=self._key)

@@ -9,7 +9,7 @@ from streamlog.model.errors import Reason, StreamlogError
 ALL_SUBJECTS: Final = "*"
 """The name under which the default settings of all subjects are kept."""
 SUBJECT_CHARACTERS_MAX: Final = 255
-"""This fits the longest name of a topic, followed by "-value"."""
+"""The longest name of a subject. It fits the longest name of a topic, followed by "-value"."""
 NUMBER_MAX: Final = 2**31 - 1
 """The highest schema id and version number. Serializers read an id as a signed 32-bit number."""
 SCHEMA_BYTES_MAX: Final = 1 << 20
@@ -19,11 +19,11 @@ REFERENCES_MAX: Final = 100
 """The most schemas that one schema refers to, directly or through other schemas."""
 REFERENCE_NAME_CHARACTERS_MAX: Final = 1_000
 REFERENCED_BYTES_MAX: Final = 4 << 20
-"""The most text that those schemas have together."""
+"""The largest total size of the schemas that one schema refers to."""
 REGISTRY_BYTES_MAX: Final = 48 << 20
-"""The size of the registry, which users share. With its reserve, it fits into one snapshot."""
+"""The size limit of the registry, which its users share. With its reserve, it fits into one snapshot."""
 ENTRY_BYTES: Final = 1 << 10
-"""What each version, reference and subject's settings count toward REGISTRY_BYTES_MAX."""
+"""The bytes that each version, reference and subject's settings count toward `REGISTRY_BYTES_MAX`."""
 
 
 def check_subject(name: str) -> None:

@@ -29,7 +29,7 @@ _NEEDED: Final = re.compile(
     f"(?<=[^ -~{_HIDDEN}{_JOINERS}])[{_JOINERS}](?=[^ -~{_HIDDEN}{_JOINERS}])"
     f"|(?<=[^ -~{_HIDDEN}{_JOINERS}{_SELECTORS}])[{_SELECTORS}]"
 )
-"""Emoji, Persian and Indic scripts need a joiner or a variation selector beside their characters."""
+"""Matches a joiner or a variation selector that emoji, Persian or Indic text needs, and that stays."""
 
 
 def printable(text: str | bytes, kept: str = "", *, exact: bool = False) -> str:
@@ -109,8 +109,9 @@ def first_of(refused: Sequence[str]) -> str:
 
 
 def text_of(field: str, value: bytes | None) -> dict[str, str | None]:
-    """Return a JSON field for the bytes. If they are not UTF-8, use base64 and add
-    `FIELD_encoding`.
+    """Return the bytes as a JSON field with text.
+
+    Bytes that are not UTF-8 are given in base64, and a second field `FIELD_encoding` says so.
     """
     if value is None:
         return {field: None}

@@ -11,7 +11,7 @@ _PER_SECOND: Final = {"seconds": 1, "microseconds": 10**6, "nanoseconds": 10**9}
 
 USUAL_FROM_MS: Final = _PRESENT_S.stop
 USUAL_UNTIL_MS: Final = 10**15
-"""A record's timestamp between these two needs no call of `check_timestamp`."""
+"""The end of the range of timestamps that need no `check_timestamp`. `USUAL_FROM_MS` is its start."""
 _DAY_S: Final = 86_400
 
 
@@ -36,5 +36,5 @@ def check_timestamp(timestamp_ms: int, now_ms: int) -> None:
 
 
 def may_be_refused(timestamp_ms: int) -> bool:
-    """Return whether a producer may refuse this timestamp for its unit."""
+    """Return whether the timestamp looks like a present-day time in seconds, micro- or nanoseconds."""
     return any(timestamp_ms // per_second in _PRESENT_S for per_second in _PER_SECOND.values())

@@ -1,11 +1,11 @@
-"""Remembers a node's latest answers from the registry, so that few batches have to ask it.
+"""Caches a node's latest answers from the schema registry, so that few batches need a lookup.
 
 Invariants:
-- An answer that does not satisfy a caller was asked for after that caller's call began. A schema that
+- An answer that does not satisfy a caller was looked up after that caller's call began. A schema that
   has just been registered is therefore never refused.
-- An answer that satisfies its callers is asked for again every `FRESH_S`, and it keeps serving while
+- An answer that satisfies its callers is looked up again every `FRESH_S`, and it keeps serving while
   the registry is unavailable.
-- At most one question per key is in progress.
+- At most one lookup per key is in progress.
 """
 
 from __future__ import annotations
@@ -22,10 +22,12 @@ FRESH_S: Final = 10.0
 PATIENCE_S: Final = 0.25
 """How long a caller waits for a newer answer although the earlier one would satisfy it."""
 QUESTION_S: Final = 3.0
-"""How long a question may take. It is long enough for the election of a leader."""
+"""How long a lookup at the registry may take. It is long enough for the election of a leader."""
 PAUSE_S: Final = 0.5
-"""For this long after a question has failed, callers fail at once. Otherwise, each batch of a
-connection would wait its turn for a registry that is down."""
+"""How long callers fail at once after a lookup has failed.
+
+Otherwise, each batch of a connection would wait its turn for a registry that is down.
+"""
 
 KeyT = TypeVar("KeyT")
 AnswerT = TypeVar("AnswerT")
@@ -39,7 +41,7 @@ class _Known(Generic[AnswerT]):
 
 
 class Answers(Generic[KeyT, AnswerT]):
-    """A cache of the answers to one kind of question."""
+    """A size-limited cache of the registry's answers to one kind of lookup."""
 
     def __init__(
         self,
@@ -48,10 +50,10 @@ class Answers(Generic[KeyT, AnswerT]):
         bytes_max: int,
         tasks: TaskOwner,
     ) -> None:
-        """Take `ask`, which asks the registry and raises StreamlogError if it gets no answer."""
+        """`ask` looks a key up at the registry, and raises StreamlogError if it gets no answer."""
         self._ask, self._size_of, self._room_bytes, self._tasks = ask, size_of, bytes_max, tasks
         self._known: dict[KeyT, _Known[AnswerT]] = {}
-        """The oldest answer comes first."""
+        """The cached answers by key, oldest first."""
         self._questions: dict[KeyT, asyncio.Future[_Known[AnswerT] | None]] = {}
         self._failure = ""
         self._paused_until_s = 0.0
@@ -83,7 +85,7 @@ class Answers(Generic[KeyT, AnswerT]):
         return known.answer
 
     def _question(self, key: KeyT) -> asyncio.Future[_Known[AnswerT] | None]:
-        """Return the question in progress, or begin one. Its result is None if it has failed."""
+        """Return the key's lookup in progress, or start one. Its result is None if it has failed."""
         if (question := self._questions.get(key)) is None:
             question = asyncio.get_running_loop().create_future()
             if self._tasks.start(self._put(key, question), "question to the registry") is None:

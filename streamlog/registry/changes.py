@@ -20,11 +20,11 @@ from streamlog.registry.state import State
 from streamlog.v1 import schema_service_pb2 as pb
 
 CHECKS_MAX: Final = 5
-"""How often a schema is checked before the caller is told to retry."""
+"""How many times a schema is checked against a changing subject before the caller must retry."""
 
 
 async def register(context: Context, asked: pb.RegisterSchemaRequest) -> object:
-    """Return the version that has the schema, and add it if there is none."""
+    """Return the subject's version that has the schema. Register a new version if there is none."""
     subject, parser = asked.subject, context.parser
 
     async def attempt(state: State) -> object:
@@ -90,6 +90,7 @@ async def configure(context: Context, asked: pb.AlterSubjectConfigRequest) -> ob
 async def _until_current(
     context: Context, subject: str, attempt: Callable[[State], Awaitable[object]]
 ) -> object:
+    """Run `attempt` under the subject's lock, and repeat it if the state changed during its check."""
     async with context.at.leading().turn(subject):
         for _ in range(CHECKS_MAX):
             with suppress(decisions.Outdated):

@@ -15,17 +15,17 @@ from streamlog.registry.state import RegistryMachine, State
 
 
 class Context(NamedTuple):
-    """The leader's parts, and the user who made the call at some node."""
+    """What a handler needs at the registry's leader: the coordinator, the parser and the caller."""
 
     leader: RegistryCoordinator | None
-    """It is None for a query that arrives before the first change has created the registry."""
+    """The leading coordinator, or None for a query that arrives before the registry is created."""
     parser: Parser
     view: ClusterView
     caller: Owner | None
 
     @property
     def at(self) -> RegistryCoordinator:
-        """The leader, which every change has."""
+        """The leading coordinator, for calls that change the registry. Such a call always has one."""
         assert self.leader is not None
         return self.leader
 
@@ -35,7 +35,7 @@ class Context(NamedTuple):
 
     @property
     def user(self) -> str:
-        """The name of the user whose shares the call takes."""
+        """The user whose share of the registry's limits the call counts against."""
         return ANONYMOUS if self.caller is None else self.caller.user
 
     def may(self, operation: Operation, subject: str) -> bool:

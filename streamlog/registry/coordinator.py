@@ -33,9 +33,9 @@ def _log_failure(error: BaseException) -> None:
 
 
 class SubjectTurns:
-    """Lets the calls that add versions to one subject take turns, during one term of a leader.
+    """Serializes the calls that add versions to the same subject, during one term of a leader.
 
-    Safety does not depend on the turns. They only keep such calls from outdating each other's checks.
+    Safety does not depend on the locks. They only keep such calls from outdating each other's checks.
     """
 
     def __init__(self) -> None:
@@ -49,13 +49,13 @@ class SubjectTurns:
 
     @asynccontextmanager
     async def turn(self, subject: str) -> AsyncIterator[None]:
-        """Wait for the subject's turn, and keep it until the block ends."""
+        """Acquire the subject's lock, and hold it until the block ends."""
         async with self._locks.setdefault(subject, asyncio.Lock()):
             yield
 
 
 class RegistryCoordinator(Coordinator[State, Command, RegistryChange, SubjectTurns]):
-    """A replica of the registry. While it leads, it answers all calls."""
+    """A replica of the schema registry. While it is the leader, it answers all calls."""
 
     async def current(self) -> State:
         """Return a state that includes everything that was committed before the call."""
@@ -77,7 +77,7 @@ class RegistryCoordinator(Coordinator[State, Command, RegistryChange, SubjectTur
 
 
 class Registry(Coordinators[RegistryCoordinator]):
-    """Owns a node's replica of the registry, if it has one, and its parser."""
+    """Owns a node's schema parser, and its replica of the schema registry if it has one."""
 
     def __init__(
         self,

@@ -2,7 +2,7 @@
 
 A schema is parsed and checked before its decision, against an earlier state. `basis_of` collects
 everything of a state that such a check reads. The decision raises `Outdated` unless its own state
-has the same basis, so a version is added only if it was checked against exactly its predecessors.
+gives the same inputs, so a version is added only if it was checked against exactly its predecessors.
 Ids and version numbers are chosen here, where commands run one at a time.
 """
 
@@ -36,18 +36,21 @@ class Outdated(Exception):
 
 
 class Basis(NamedTuple):
-    """The facts on which the check of a proposed schema relies."""
+    """The parts of the registry's state that the check of a proposed schema has read."""
 
     source: lookups.Source
     config: pb.SubjectConfig
     versions: list[Version]
     """All versions of the subject, including the soft-deleted ones."""
     entries: list[Entry | None]
-    """The schemas of these versions, because an import can give a freed id to another schema."""
+    """The schemas of `versions`. They are compared too, because an import can reuse a freed id."""
 
 
 def basis_of(state: State, subject: str, schema: pb.Schema, *, imported_id: int = 0) -> Basis:
-    """Return the basis for a registration, or for an import. Raises as `proposed_source` does."""
+    """Collect what the check of a registration or an import reads from the state.
+
+    Raises the errors of `proposed_source`.
+    """
     versions = state.versions_of(subject, include_deleted=True)
     return Basis(
         lookups.proposed_source(state, schema, include_deleted=bool(imported_id)),
@@ -60,7 +63,10 @@ def basis_of(state: State, subject: str, schema: pb.Schema, *, imported_id: int 
 def register(
     asked: pb.RegisterSchemaRequest, basis: Basis, content: Content, user: str, state: State
 ) -> Decision[RegistryChange]:
-    """Add the content, which was found compatible on this basis, as the subject's next version."""
+    """Add a schema that has passed its compatibility check as the subject's next version.
+
+    Raises `Outdated` if the state has changed since that check.
+    """
     if basis_of(state, asked.subject, asked.schema) != basis:
         raise Outdated
     check_mode(state, asked.subject, "register a schema", pb.SUBJECT_MODE_READWRITE)
@@ -73,7 +79,7 @@ def register(
 def import_version(
     asked: pb.ImportSchemaRequest, basis: Basis, content: Content, user: str, state: State
 ) -> Decision[RegistryChange]:
-    """Add a version with a given id. If that id exists, `content` must be what it has."""
+    """Add a version with a given schema id. If that id exists, its schema must equal `content`."""
     subject, schema_id = asked.subject, asked.schema_id
     if basis_of(state, subject, asked.schema, imported_id=schema_id) != basis:
         raise Outdated
@@ -151,9 +157,10 @@ def configure(
 
 
 def restore(piece: RegistrySnapshot, state: State) -> Decision[RegistryChange]:
-    """Add what the registry lacks of a piece of a backup, whatever the modes of its subjects are.
+    """Add the schemas, versions and settings in a piece of a backup that the registry lacks.
 
-    A piece has at most one schema, with its versions. Raises StreamlogError if it contradicts the state.
+    The modes of the subjects are ignored. A piece has at most one schema, with its versions. Raises
+    StreamlogError if the piece contradicts the state.
     """
     entries, versions = list(map(Entry.of, piece.schemas)), list(map(Version.of, piece.versions))
     used = list(dict.fromkeys(each.schema_id for each in versions))
@@ -200,7 +207,7 @@ def conflict_of(saved: RegistrySnapshot, state: State) -> str:
 
 
 def check_number(asked: pb.RegisterSchemaRequest, basis: Basis) -> None:
-    """Raise INVALID_SCHEMA if the request insists on another number than the subject's next one."""
+    """Raise INVALID_SCHEMA if the request names a version number other than the subject's next one."""
     if asked.version not in (0, number := _next_number(basis)):
         raise StreamlogError(
             Reason.INVALID_SCHEMA,

@@ -24,7 +24,7 @@ class Source(NamedTuple):
 
     content: Content
     referenced: tuple[tuple[tuple[str, int], Content], ...]
-    """The schemas by subject and version number. Each comes after those that it refers to."""
+    """The referenced schemas by subject and version number, each after the schemas that it refers to."""
 
 
 def versions_of(state: State, subject: str, *, include_deleted: bool = False) -> list[Version]:
@@ -55,7 +55,7 @@ def version_of(
 
 
 def stored_source(state: State, schema_id: int) -> Source:
-    """Return the source of an existing schema."""
+    """Return a registered schema together with all schemas that it refers to."""
     content = state.content(schema_id)
     return Source(content, _referenced(state, content))
 

@@ -24,22 +24,22 @@ from streamlog.schemas import Schema
 from streamlog.v1 import schema_service_pb2 as pb
 
 CACHED_BYTES_MAX: Final = 4 << 20
-"""The text of the cached schemas. A parsed schema takes many times the memory of its text."""
+"""The most schema text that is cached. A parsed schema takes many times the memory of its text."""
 COMPARED_BYTES_MAX: Final = 4 << 20
-"""The text of the earlier versions that one job of a transitive check holds."""
+"""The most text of earlier versions that one job of a transitive compatibility check holds."""
 
 ResultT = TypeVar("ResultT")
 _Key = tuple[int, str, tuple[tuple[str, bytes], ...]]
 
 
 class Parser:
-    """Gives a node the results of `streamlog.schemas`. Every method raises StreamlogError."""
+    """Parses, caches and compares schemas on the node's worker. Every method raises StreamlogError."""
 
     def __init__(self, worker: Worker, tasks: TaskOwner) -> None:
         self._worker, self._tasks = worker, tasks
         self._turn = asyncio.Lock()
         self._cache: dict[_Key, Schema] = {}
-        """The least recently used schema comes first."""
+        """The parsed schemas, with the least recently used one first."""
         self._cached_bytes = 0
 
     async def parse(self, source: Source) -> Schema:
@@ -67,7 +67,7 @@ class Parser:
     async def find(
         self, state: State, versions: Sequence[Version], content: Content, *, normalize: bool
     ) -> Version | None:
-        """Return the newest of the versions that has this content. Soft-deleted ones come last."""
+        """Return the newest version that has this content, preferring versions that are not deleted."""
         ordered = sorted(versions, key=lambda each: (each.deleted, -each.number))
         for version in ordered:
             if state.content(version.schema_id) == content:
@@ -80,7 +80,7 @@ class Parser:
     async def is_same(
         self, state: State, schema_id: int, content: Content, *, normalize: bool = False
     ) -> bool:
-        """Return whether a stored schema would be stored as `content` today.
+        """Return whether a registered schema, if it were registered now, would be stored as `content`.
 
         Its text may differ, because it was not normalized or because another release wrote it.
         """
@@ -100,7 +100,7 @@ class Parser:
     async def problems(
         self, state: State, level: pb.CompatibilityLevel, new: Source, versions: Sequence[Version]
     ) -> list[str]:
-        """Return why the new schema cannot follow these versions, which are sorted oldest first.
+        """Return why the new schema is incompatible with these versions, which are sorted oldest first.
 
         A flaw that only an import tolerates raises INVALID_SCHEMA.
         """

@@ -35,9 +35,9 @@ from streamlog.v1 import schema_service_pb2 as pb
 SERVICE: Final = "streamlog.v1.SchemaService"
 REQUEST_BYTES_MAX: Final = 2 * SCHEMA_BYTES_MAX
 CALL_BYTES: Final = 64 << 10
-"""What a call counts toward CALLS_BYTES_MAX besides its request."""
+"""The bytes that each call counts toward `CALLS_BYTES_MAX`, in addition to its request."""
 CALLS_BYTES_MAX: Final = 64 << 20
-"""The calls in progress at the leader, which users share. It allows about 1,000 small calls."""
+"""The total size of the calls in progress at the leader, which users share: about 1,000 small calls."""
 
 _Answers = dict[str, Callable[[Context, Any], Awaitable[object]]]
 _CHANGES: Final[_Answers] = {
@@ -60,7 +60,7 @@ _ANSWERS: Final[_Answers] = _CHANGES | {
 
 
 class SchemaService(Forwarding[RegistryCoordinator]):
-    """Forwards calls to the registry's leader, and answers those forwarded to this node."""
+    """Forwards calls to the registry's leader, and answers the calls that are forwarded to this node."""
 
     def __init__(self, view: ClusterView, calls: LeaderCalls, registry: Registry) -> None:
         super().__init__("schemas", view, calls, registry, SCHEMA_REGISTRY)
@@ -106,7 +106,10 @@ class SchemaService(Forwarding[RegistryCoordinator]):
         return await self._call(name, _class(name, "Request")(**fields), None)
 
     async def _call(self, name: str, request: Message, owner: Owner | None) -> Any:
-        """Ask the leader. Only a change creates the registry, so a query may find none to ask."""
+        """Send a call to the registry's leader.
+
+        Only a change creates the registry. Until then, a query is answered from an empty state.
+        """
         self._check_cluster_version()
         if name not in _CHANGES and await self._coordinators.topic.existing() is None:
             return await self._answer(name, None, request, owner)
@@ -147,7 +150,7 @@ def _class(method: str, suffix: str) -> type[Message]:
 
 
 def _check(method: str, request: Any) -> None:
-    """Refuse what no state could make valid, before it crosses the network or creates the topic."""
+    """Refuse a request that is invalid in any state, before it is forwarded or creates the topic."""
     subject = getattr(request, "subject", None)
     if subject is not None and not (subject == ALL_SUBJECTS and method.endswith("Config")):
         check_subject(subject)

@@ -22,7 +22,7 @@ from streamlog.v1 import schema_service_pb2 as pb
 
 
 class Reference(NamedTuple):
-    """The name under which a schema uses a version of a subject."""
+    """A schema's reference to a version of a subject, with the name that the schema uses for it."""
 
     name: str
     subject: str
@@ -30,7 +30,7 @@ class Reference(NamedTuple):
 
 
 class Content(NamedTuple):
-    """All that distinguishes one schema from another. Registering equal contents gives one id."""
+    """A schema's type, text and references. Registering equal contents gives the same id."""
 
     schema_type: pb.SchemaType
     text: str
@@ -38,23 +38,23 @@ class Content(NamedTuple):
 
     @classmethod
     def of(cls, schema: pb.Schema) -> Content:
-        """Convert a message."""
+        """Build the content from a protobuf `Schema`."""
         references = (Reference(ref.name, ref.subject, ref.version) for ref in schema.references)
         return cls(schema.schema_type, schema.text, tuple(references))
 
     def message(self) -> pb.Schema:
-        """Convert the content to a message."""
+        """Return the content as a protobuf `Schema`."""
         references = (pb.SchemaReference(**each._asdict()) for each in self.references)
         return pb.Schema(schema_type=self.schema_type, text=self.text, references=references)
 
     def size_bytes(self) -> int:
-        """Return what the schema counts toward the size of the registry."""
+        """Return the bytes that the schema counts toward the size limit of the registry."""
         names = sum(len(each.name.encode()) for each in self.references)
         return len(self.text.encode()) + names + ENTRY_BYTES * len(self.references)
 
 
 class Entry(NamedTuple):
-    """A schema with its id, and the user whose share of the registry it takes."""
+    """A registered schema with its id, and the user whose share of the registry it counts against."""
 
     schema_id: int
     content: Content
@@ -62,7 +62,7 @@ class Entry(NamedTuple):
 
     @classmethod
     def of(cls, stored: StoredSchema) -> Entry:
-        """Convert a stored schema."""
+        """Build a registered schema from its stored protobuf form."""
         return cls(stored.schema_id, Content.of(stored.schema), stored.user)
 
     def stored(self) -> StoredSchema:
@@ -71,7 +71,7 @@ class Entry(NamedTuple):
 
 
 class Version(NamedTuple):
-    """One version of a subject, and the user whose share of the registry it takes."""
+    """One version of a subject, and the user whose share of the registry it counts against."""
 
     subject: str
     number: int
@@ -81,7 +81,7 @@ class Version(NamedTuple):
 
     @classmethod
     def of(cls, stored: StoredVersion) -> Version:
-        """Convert a stored version."""
+        """Build a version from its stored protobuf form."""
         each = stored.version
         return cls(each.subject, each.version, each.schema_id, each.deleted, stored.user)
 
@@ -100,7 +100,7 @@ class Version(NamedTuple):
 
 
 class _Link(NamedTuple):
-    """Says that the schema with this id refers to a version."""
+    """An index entry which says that the schema `schema_id` refers to a version of a subject."""
 
     subject: str
     number: int
@@ -148,7 +148,7 @@ class State(NamedTuple):
         return [each for each in own if include_deleted or not each.deleted]
 
     def uses_of(self, schema_id: int, start: tuple[str, int] = ("", 0)) -> Iterator[Version]:
-        """Iterate over the versions that have this schema, from a subject and a number."""
+        """Iterate over the versions that have this schema, beginning at `start` (subject, number)."""
         following = self.by_schema.starting_at((schema_id, *start))
         return takewhile(lambda each: each.schema_id == schema_id, following)
 
@@ -159,7 +159,7 @@ class State(NamedTuple):
         return (each.schema_id for each in links)
 
     def own_config(self, subject: str) -> pb.SubjectConfig:
-        """Return a copy of the settings that were set for this name."""
+        """Return a copy of the settings that were set explicitly for a subject, without the defaults."""
         config = pb.SubjectConfig()
         if (stored := self.configs.get(subject)) is not None:
             config.CopyFrom(stored.config)
@@ -254,6 +254,7 @@ def _links_of(entry: Entry) -> list[_Link]:
 
 
 def _charged(state: State, user: str, size_bytes: int) -> State:
+    """Return the state with `size_bytes`, which may be negative, added to the user's usage."""
     holdings = dict(state.holdings)
     if held := holdings.pop(user, 0) + size_bytes:
         holdings[user] = held

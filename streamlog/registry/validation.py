@@ -36,9 +36,9 @@ from streamlog.v1.record_pb2 import RecordSet
 
 ON_LOOP_RECORDS_MAX: Final = 200
 ON_LOOP_BYTES_MAX: Final = 64 << 10
-"""Finding the ids of a batch within these limits costs less than handing it to a thread."""
+"""The largest batch whose schema ids are found on the event loop, which costs less than a thread."""
 SLICE_BYTES: Final = 32 << 10
-"""The payloads that one job checks. It takes a few milliseconds, unless a single one is larger."""
+"""The payload bytes that one job validates. That takes a few milliseconds, unless one is larger."""
 PAYLOAD_OVERHEAD_BYTES: Final = 32
 SUBJECTS_BYTES_MAX: Final = 8 << 20
 ID_BYTES: Final = 100
@@ -80,12 +80,15 @@ class _Violation(NamedTuple):
 
 
 class SchemaValidator:
-    """Implements `streamlog.partitions.schema_rules.SchemaRules` for one node."""
+    """Validates records against the schemas of their topic's subjects, on one node.
+
+    It implements `streamlog.partitions.schema_rules.SchemaRules`.
+    """
 
     def __init__(self, registry: SchemaService, worker: Worker, tasks: TaskOwner) -> None:
         self._worker = worker
         self._parser = Parser(worker, tasks)
-        """It is separate from the registry's, so that registrations never wait for producers."""
+        """A parser apart from the registry's own, so that registrations never wait for producers."""
         self._ids = Answers(
             registry.ids_of,
             lambda ids: ENTRY_BYTES + ID_BYTES * len(ids),

@@ -68,7 +68,7 @@ def json_scalar(value: Any) -> Any:
 
 
 def as_json_text(value: Any) -> Any:
-    """Write Python's types as the other formats decode them."""
+    """Convert a date, time, decimal, UUID or bytes to the text that Avro and Protobuf decode it to."""
     if isinstance(value, date | time):
         return value.isoformat()
     if isinstance(value, Decimal | UUID):

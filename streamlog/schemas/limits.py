@@ -1,6 +1,6 @@
 """Bounds the work that a schema or a payload can cause.
 
-Work is counted in steps and not in time, so every node gives the same verdict for the same input.
+Work is counted in steps and not in time, so every node reaches the same result for the same input.
 The limits on the size and the references of a schema are in `streamlog.model.subjects`.
 """
 
@@ -9,13 +9,13 @@ from __future__ import annotations
 from typing import Final
 
 DEPTH_MAX: Final = 100
-"""The levels of nesting in a schema, in a comparison of two schemas, and in a payload."""
+"""The most levels of nesting in a schema, in a comparison of two schemas, and in a payload."""
 CHECK_STEPS_MAX: Final = 500_000
-"""The steps of one compatibility check, over all the versions that it compares."""
+"""The most steps of one compatibility check, over all the versions that it compares."""
 PROBLEMS_MAX: Final = 20
-"""The incompatibilities that one check reports."""
+"""The most incompatibilities that one check reports."""
 PAYLOAD_STEPS_MAX: Final = 2_000_000
-"""The steps of reading or writing one payload."""
+"""The most steps that reading or writing one payload may take."""
 PAYLOAD_STEPS_BASE: Final = 256
 PAYLOAD_STEPS_PER_BYTE: Final = 16
 
@@ -37,7 +37,7 @@ class Budget:
         self._steps = self._left = steps
 
     def spend(self, steps: int = 1, depth: int = 0) -> None:
-        """Take steps at a level of nesting, or raise `LimitExceeded`."""
+        """Subtract `steps`. Raise `LimitExceeded` if the budget is used up or `depth` is too deep."""
         self._left -= steps
         if self._left < 0:
             raise LimitExceeded(f"takes more than the limit of {self._steps:,} steps")

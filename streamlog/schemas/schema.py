@@ -47,7 +47,7 @@ class Schema(ABC):
     canonical: str
     """The text that the registry stores and returns. Layout does not affect it."""
     normalized: str
-    """The text for `normalize=true`. Order that has no meaning does not affect it either."""
+    """The text for `normalize=true`, which is the same for any layout or insignificant order."""
     flaw: str = ""
     """Why the schema is invalid although it can be used. `parse` describes such schemas."""
 

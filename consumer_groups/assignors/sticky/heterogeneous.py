@@ -41,7 +41,7 @@ def assign_heterogeneous(
 
 
 class _Work:
-    """An assignment while it is computed. A member is identified by its index in the join order."""
+    """Computes one assignment step by step. A member is identified by its index in the join order."""
 
     def __init__(
         self, subscribers: Sequence[Subscriber], partition_counts: Mapping[TopicId, int]
@@ -116,8 +116,7 @@ class _Work:
         """Move one partition along the shortest chain to a member whose load is lower by 2 or more.
 
         If there is no such chain, return False and add to `settled` every visited member that is
-        not more heavily loaded. A chain from one of those would also extend to a chain from
-        `start`.
+        not more heavily loaded. A chain from such a member would also extend to a chain from `start`.
         """
         goal = self._load[start] - 2
         came_by: dict[int, tuple[int, TopicId]] = {}

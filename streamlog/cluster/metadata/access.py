@@ -48,8 +48,9 @@ _LATER_RESOURCE_TYPES: Final = (
     (ResourceType.MQTT_TOPIC, "ACLs on MQTT topics", DEVICES),
 )
 ENTRIES_MAX: Final = 20_000
-"""The limit per cluster. Every node re-indexes all entries at each change: about 30 ms at the
-limit.
+"""The most access entries per cluster.
+
+Every node re-indexes all entries at each change, which takes about 30 ms at the limit.
 """
 EXTRA_DENIALS_MAX: Final = 5_000
 """Denials that may be added beyond ENTRIES_MAX, so that an administrator can always stop a user."""
@@ -104,6 +105,10 @@ def _is_mqtt_prefix(entry: AccessEntry) -> bool:
 
 
 def _merged(entries: Mapping[str, AccessEntry], entry: AccessEntry) -> AccessEntry:
+    """Return a user with its new credentials merged into the stored ones. Other entries are unchanged.
+
+    A credential with 0 iterations deletes the stored credential of its mechanism.
+    """
     if not isinstance(entry, User):
         return entry
     before = entries.get(entry.key)
@@ -120,6 +125,7 @@ def _merged(entries: Mapping[str, AccessEntry], entry: AccessEntry) -> AccessEnt
 def _not_in(
     others: Mapping[str, AccessEntry], entries: Mapping[str, AccessEntry]
 ) -> tuple[AccessEntry, ...]:
+    """Return the `entries` that `others` lacks or has with another value, sorted by key."""
     keys = (key for key, entry in entries.items() if others.get(key) is not entry)
     return tuple(entries[key] for key in sorted(keys) if others.get(key) != entries[key])
 
@@ -127,6 +133,7 @@ def _not_in(
 def _without(
     entries: Mapping[str, AccessEntry], removed: tuple[AccessEntry, ...]
 ) -> dict[str, AccessEntry]:
+    """Return the entries without `removed`, and without any entry that refers to a removed user."""
     left = dict(entries)
     for entry in removed:
         _check_exists(entries, entry)
@@ -137,6 +144,7 @@ def _without(
 
 
 def _with(entries: Mapping[str, AccessEntry], command: AlterAccess) -> dict[str, AccessEntry]:
+    """Validate the command's new entries, and return `entries` with them added."""
     after = {**entries, **{entry.key: entry for entry in command.put}}
     for entry in command.put:
         check_entry(entry)
@@ -169,9 +177,9 @@ def _check_room(before: Mapping[str, AccessEntry], after: Mapping[str, AccessEnt
 
 
 def _shuts_out_a_user(denial: AccessEntry) -> bool:
-    """Return whether it denies a stored user everything on one type of resource.
+    """Return whether an ACL denies a stored user everything on one type of resource.
 
-    These need no limit of their own, because each user can have only one for each type.
+    Such denials need no limit of their own, because each user can have only one for each type.
     """
     user = _user_of(denial)
     is_total = isinstance(denial, Acl) and (denial.operation, denial.name) == (Operation.ALL, ANY)
@@ -204,6 +212,7 @@ def _check_exists(entries: Mapping[str, AccessEntry], entry: AccessEntry) -> Non
 
 
 def _check_not_locked_out(entries: Mapping[str, AccessEntry], command: AlterAccess) -> None:
+    """Raise INVALID_REQUEST if the caller could no longer change users and ACLs after the change."""
     policy, user = Policy(entries.values()), command.caller
     principals = policy.principals_of(user, command.caller_roles)
     exists = user in policy.users or user.startswith(OIDC)

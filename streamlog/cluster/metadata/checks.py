@@ -41,7 +41,7 @@ TOPIC_NAME_CHARACTERS_MAX = 249
 PARTITIONS_PER_TOPIC_MAX = 10_000
 PARTITIONS_MAX = 100_000
 TOPICS_MAX = 50_000
-"""These two limits apply to the cluster, and are divided among its users."""
+"""The most topics per cluster. Like PARTITIONS_MAX, this limit is divided among the cluster's users."""
 REPLICATION_FACTOR_MAX = 7
 PRODUCER_IDS_PER_BLOCK_MAX = 1_000_000
 PRODUCER_ID_MAX = 2**62
@@ -58,7 +58,7 @@ _VERSIONS_NEEDED = {
     RESTORE_ID: RESTORE,
     RESTORE_IN_PROGRESS: RESTORE,
 }
-"""The cluster version that a topic needs to give each of these settings another value than its default."""
+"""The cluster version from which a topic may override each of these settings."""
 
 
 def check_topic_name(name: str) -> None:
@@ -161,7 +161,7 @@ def changed_overrides(
 
 
 def check_without_store(overrides: Mapping[str, str], node_id: int) -> None:
-    """Raise INVALID_CONFIG if a request to a node without an object store makes a topic tiered."""
+    """Raise INVALID_CONFIG if `overrides` enable tiered storage. Call it on nodes without a store."""
     for key in (REMOTE_STORAGE, DECLARED + REMOTE_STORAGE):
         if key in overrides and TOPIC_SETTINGS[REMOTE_STORAGE].parse(overrides[key]):
             why = (

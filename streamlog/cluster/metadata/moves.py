@@ -133,7 +133,10 @@ def renew_replica(state: MetadataState, command: RenewReplica) -> Decision[Recor
 
 
 def settle_partitions(state: MetadataState, command: SettlePartitions) -> Decision[Record]:
-    """Settle the partitions that have exactly their desired placement. Ignore stale reports."""
+    """Complete the moves of the partitions that have reached their desired placement.
+
+    Reports about an earlier assignment are ignored.
+    """
     settled: dict[tuple[int, int], None] = {}
     for group in command.groups:
         topic = state.topics.get(group.topic_id)

@@ -208,6 +208,7 @@ def _keeps_draining(node: Node, of_host: list[Node], command: SetNodeCondition) 
 def _check_maintenance(
     state: MetadataState, node: Node, command: SetNodeCondition, together: Collection[NodeId]
 ) -> None:
+    """Raise MAJORITY_AT_RISK if the metadata or a partition needs the node for its majority."""
     if command.force:
         return
     resting = (
@@ -262,6 +263,7 @@ def _check_metadata(
 def _check_draining(
     state: MetadataState, node: Node, command: SetNodeCondition, together: Collection[NodeId]
 ) -> None:
+    """Raise StreamlogError unless the node's replicas can be copied to other nodes."""
     if command.replacement:
         other = find_node(state, command.replacement)
         usable = other.condition is NodeCondition.ACTIVE and other is not node
@@ -305,7 +307,7 @@ def _refuse_stuck(
     away: Collection[NodeId],
     more: str = "",
 ) -> None:
-    """Raise MAJORITY_AT_RISK if `stuck` is not empty."""
+    """Raise MAJORITY_AT_RISK for the partitions in `stuck`, which lack a majority, if there are any."""
     if stuck:
         raise StreamlogError(
             Reason.MAJORITY_AT_RISK,
@@ -404,7 +406,7 @@ def raise_cluster_version(state: MetadataState, command: RaiseClusterVersion) ->
 
 
 def _purposes(state: MetadataState) -> Iterator[Record]:
-    """Give the topics of queues and streams the setting that marks them from now on."""
+    """Yield the records that store the purpose of each existing topic of a queue or a stream."""
     for topic in state.topics.values():
         if state.purpose_of(topic) != topic.config.purpose:
             overrides = with_purpose(topic.name, dict(topic.overrides))

@@ -34,9 +34,12 @@ from replication.types import NodeId
 from streamlog.cluster.metadata.ring import Ring
 
 _LEEWAY_REPLICAS: Final = 3
-"""How far a node may get ahead of the others while there is still time for them to catch up."""
+"""How many more replicas than the others a node may get while they still have time to catch up."""
 _SHUFFLED_FROM_NODES: Final = 6
-"""Fewer nodes than this cannot fall into separate triples, so they are simply taken in turn."""
+"""The cluster size from which ties between nodes are broken by shuffling.
+
+Fewer nodes cannot fall into separate groups of three, so they are simply taken in turn.
+"""
 
 
 @dataclass(frozen=True, slots=True)
@@ -200,7 +203,11 @@ def _shed(
     led: dict[NodeId, list[int]],
     loads: dict[NodeId, _Load],
 ) -> bool:
-    """Pass one leadership on along the shortest chain that ends at a node with two fewer."""
+    """Move one leadership from `start` to a node that leads at least two fewer partitions.
+
+    The leadership is passed along the shortest chain of shared partitions. Return False if there is no
+    such chain.
+    """
     came_by: dict[NodeId, int] = {}
     queue = deque([start])
     while queue:

@@ -29,7 +29,7 @@ class RegisterNode:
     boot_id: int
     registered_at_ms: int
     lost_metadata_replica: ReplicaId = ReplicaId(0)
-    """The node's metadata replica, if it may have forgotten its votes. It then gets a new id."""
+    """The id of the node's metadata replica if that may have forgotten its votes and needs a new id."""
     supported_version: int = FIRST
     """The newest cluster version that the node's release supports."""
     listeners: tuple[tuple[str, str], ...] = ()
@@ -52,7 +52,7 @@ class CreateTopic:
     assignments: tuple[Assignment, ...] = ()
     """The nodes for all partitions, in order. If this is empty, they are placed automatically."""
     user: str = ""
-    """The user whose share of the cluster's limits this counts against. Empty without a login."""
+    """The user whose share of the cluster's limits the topic counts against. Empty without a login."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,6 +65,7 @@ class AlterTopic:
     validate_only: bool = False
     request_id: int = 0
     only_raise: bool = False
+    """Whether to apply only the overrides that raise a setting's current value."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -78,7 +79,7 @@ class AddPartitions:
     request_id: int = 0
     assignments: tuple[Assignment, ...] = ()
     user: str = ""
-    """The user whose share of the cluster's limits this counts against. Empty without a login."""
+    """The user whose share of the cluster's limits the partitions count against, or empty."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -208,7 +209,7 @@ class SettledGroup:
     partition: int
     version: int
     replica_ids: tuple[ReplicaId, ...]
-    """Voters, ascending."""
+    """The replica ids of the voters, in ascending order."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -266,7 +267,7 @@ class Placed:
 
 
 Overrides = tuple[tuple[str, str], ...]
-"""Settings by key, ascending."""
+"""A topic's overridden settings, as pairs of key and value that are sorted by key."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -295,14 +296,17 @@ class TopicCreated:
     overrides: Overrides
     request_id: int
     user: str = ""
-    """The user whose share of the cluster's limits this counts against. Empty without a login."""
+    """The user whose share of the cluster's limits the topic counts against. Empty without a login."""
     slot_bits: int = 0
-    """As in `GroupCreation`, for all partitions. It is 0 if control entries take offsets."""
+    """How many low bits of a log position count control entries (see `GroupCreation`).
+
+    It applies to all partitions, and is 0 if control entries take offsets.
+    """
 
 
 @dataclass(frozen=True, slots=True)
 class TopicConfigured:
-    """A topic's overrides were replaced with these."""
+    """A topic's overridden settings were replaced with `overrides`."""
 
     topic_id: int
     overrides: Overrides
@@ -317,7 +321,7 @@ class PartitionsAdded:
     partitions: tuple[Placed, ...]
     request_id: int = 0
     user: str = ""
-    """The user whose share of the cluster's limits this counts against. Empty without a login."""
+    """The user whose share of the cluster's limits the partitions count against, or empty."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -330,7 +334,7 @@ class TopicDeleted:
 
 @dataclass(frozen=True, slots=True)
 class ProducerIdsAllocated:
-    """The ids below `next_producer_id` are taken, the last block by `node_id`."""
+    """A block of producer ids was allocated to a node. All ids below `next_producer_id` are now taken."""
 
     node_id: NodeId
     next_producer_id: int
@@ -338,7 +342,7 @@ class ProducerIdsAllocated:
 
 @dataclass(frozen=True, slots=True)
 class NodeConditionSet:
-    """An operator changed a node's condition."""
+    """An operator made a node active, put it in maintenance, or began to drain it."""
 
     node_id: NodeId
     condition: NodeCondition
@@ -397,7 +401,7 @@ class PartitionsSettled:
 
 @dataclass(frozen=True, slots=True)
 class AccessChanged:
-    """Entries were removed, then others added."""
+    """Access entries (users, API keys, roles, ACLs or quotas) were removed, and then others added."""
 
     added: tuple[AccessEntry, ...] = ()
     removed: tuple[AccessEntry, ...] = ()

@@ -37,15 +37,14 @@ from streamlog.cluster.metadata.state import (
 from streamlog.model.internal_topics import MESSAGING, QUEUES
 
 PAIRS_TRIED = 4
-"""How many of the fullest and emptiest nodes are tried. It bounds the work if racks prevent
-balance.
-"""
+"""How many of the fullest and emptiest nodes are tried. This bounds the work if racks prevent balance."""
 PARTNERS_MAX = 10
-"""The most partners that balancing leaves a node. It is above what placement gives a node, so that
-a small change of the ring copies little data.
+"""The most nodes with which one node shares partitions after balancing.
+
+This is more than placement gives a node, so that a small change of the ring copies little data.
 """
 DRAIN_SURPLUS = 1.15
-"""A drain fills the nodes within reach up to this multiple of the average load."""
+"""A drain fills the nodes that are nearby in the ring up to this multiple of the average load."""
 _NOTHING = Load(0, 0)
 
 
@@ -190,7 +189,7 @@ class Relocation:
     # -- choice ----------------------------------------------------------------------------------
 
     def _best(self, partition: Partition, kept: Sequence[NodeId]) -> NodeId | None:
-        """Return the least loaded of the nodes that the ring offers besides `kept`."""
+        """Return the least loaded node that suits one more replica besides those on `kept`, or None."""
         of_topic = self._topic_loads(partition.topic_id)
         return min(
             self._ring.choices(kept),
@@ -201,7 +200,7 @@ class Relocation:
     def _with_room(
         self, partition: Partition, nodes: tuple[NodeId, ...], added: NodeId
     ) -> tuple[NodeId, ...]:
-        """Return `nodes`, or the emptiest neighbourhood if the `added` node is too full or too far."""
+        """Return `nodes`, or a set of emptier nodes if the `added` node is too full or too far away."""
         average = sum(load.replicas for load in self._loads.values()) / len(self._serving)
         load = self._loads[added].replicas
         if load <= average * DRAIN_SURPLUS and self._ring.overreach(nodes) <= REACH:
@@ -215,7 +214,7 @@ class Relocation:
         return nodes
 
     def _emptiest(self, full: NodeId) -> list[NodeId]:
-        """Return the emptiest nodes of the cluster, of the rack of `full`, and of its host."""
+        """Return the emptiest nodes of the cluster, and of the rack and the host of the node `full`."""
         nodes, by_load = self._state.nodes, sorted(self._serving, key=self._load)
         in_rack = [each for each in by_load if nodes[each].rack == nodes[full].rack]
         on_host = [each for each in in_rack if each != full and self._shares_host(each, [full])]
@@ -225,9 +224,10 @@ class Relocation:
     def _around(
         self, partition: Partition, first: NodeId, *, keep: bool = False
     ) -> tuple[NodeId, ...]:
-        """Return `first` and the emptiest nodes near it, or the present nodes if there are too few.
+        """Return a new replica set for the partition: `first` and the emptiest nodes near it.
 
-        With `keep`, the nodes that already hold the partition are preferred to emptier ones.
+        Return the present nodes if there are too few others. With `keep`, the nodes that already hold
+        the partition are preferred to emptier ones.
         """
         present = partition.node_ids
 
@@ -257,7 +257,7 @@ class Relocation:
                 yield self._note(Move(partition, nodes))
 
     def _gathering(self) -> Iterator[Move]:
-        """Yield moves that gather the scattered partitions of nodes with too many partners."""
+        """Yield moves that bring replicas closer in the ring, for nodes with too many partners."""
         if self._ring.is_small:
             return
         by_nodes: dict[tuple[NodeId, ...], list[Partition]] = {}
@@ -283,9 +283,8 @@ class Relocation:
     def _most_dispensable(self, partition: Partition, nodes: Sequence[NodeId]) -> NodeId:
         """Return the best node to remove from a partition.
 
-        Nodes that are out of service go first, and then those that share a host. After that the
-        preferred leader is spared, and the
-        choice is by most used rack, then by highest load.
+        Nodes that are out of service go first, and then nodes that share a host. After that the
+        preferred leader is spared, and the choice is by most used rack, then by highest load.
         """
         of_topic = self._topic_loads(partition.topic_id)
         used = self._racks(nodes)
@@ -368,7 +367,7 @@ class Relocation:
         return None
 
     def _crowds_queues(self, partition: Partition, to: NodeId) -> bool:
-        """Return whether a new leader would move a coordinator of queues without spreading them.
+        """Return whether making `to` the leader would move a queue coordinator without spreading them.
 
         Messaging places each queue's topic beside its coordinator. Moving coordinators to make up
         for those topics would send all of them, and so all queues, from one node to the next.
@@ -390,7 +389,7 @@ class Relocation:
         return used
 
     def _is_no_worse(self, new: Sequence[NodeId], old: Sequence[NodeId]) -> bool:
-        """Return whether the `new` nodes share no host, and match the `old` in racks and nearness."""
+        """Return whether `new` is on distinct hosts, and as good as `old` in racks and ring distance."""
         is_as_near = self._ring.overreach(new) <= self._ring.overreach(old)
         return (
             is_as_near and self._are_apart(new) and len(self._racks(new)) >= len(self._racks(old))

@@ -114,6 +114,7 @@ def grown_topic(topic: Topic, placed: tuple[Placed, ...], offset: Position, user
 def _with_created(
     before: tuple[CreatedPartitions, ...], user: str, count: int
 ) -> tuple[CreatedPartitions, ...]:
+    """Return the partition counts per creator, with `count` more partitions for `user`."""
     if not user:
         return before
     counts = {each.user: each.partition_count for each in before}
@@ -127,7 +128,7 @@ def replay(state: MetadataState, record: Record, offset: Position) -> MetadataSt
 
 
 def replay_all(state: MetadataState, records: Sequence[tuple[Position, Record]]) -> MetadataState:
-    """Return the state after several records, which share one copy of the tables of topics."""
+    """Return the state after several records. The tables of topics are copied once for all of them."""
     if any(topics_changed_by(record) for _, record in records):
         state = replace(state, topics=dict(state.topics), topics_by_name=dict(state.topics_by_name))
     for offset, record in records:

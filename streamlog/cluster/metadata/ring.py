@@ -20,6 +20,7 @@ from typing import Final, Protocol
 from replication.types import NodeId
 
 REACH: Final = 4
+"""How many positions apart in the ring the replicas of one partition may be."""
 
 
 class Located(Protocol):
@@ -67,14 +68,14 @@ class Ring:
             self._by_tier_and_rack.setdefault(key, []).append(node_id)
         self._choices: dict[tuple[NodeId, ...], list[NodeId]] = {}
         self.is_small = len(by_id) <= 2 * REACH + 1
-        """Whether all nodes are within reach of each other."""
+        """Whether the ring is so small that any two nodes are near enough to share a partition."""
 
     def host_of(self, node_id: NodeId) -> str | NodeId:
         """Return a value that is equal exactly for the nodes of one host."""
         return self._hosts.get(node_id, node_id)
 
     def overreach(self, nodes: Iterable[NodeId]) -> int:
-        """Return by how many places the two most distant of these nodes exceed REACH, or 0."""
+        """Return by how many ring positions the most distant two of these nodes exceed `REACH`, or 0."""
         places = [self._places[node_id] for node_id in nodes if node_id in self._places]
         gaps = (abs(one - other) for one, other in combinations(places, 2))
         return max([REACH, *(min(gap, len(self._order) - gap) for gap in gaps)]) - REACH
@@ -82,8 +83,8 @@ class Ring:
     def choices(self, kept: Sequence[NodeId]) -> Sequence[NodeId]:
         """Return the nodes that are equally suitable for one more replica besides those on `kept`.
 
-        They are on other hosts. They have the lowest tier, then the least used rack,
-        and then the least overreach.
+        They are on other hosts. They have the lowest tier, then the least used rack, and then the
+        smallest `overreach`.
         """
         key = tuple(sorted(kept))
         if key not in self._choices:
@@ -93,7 +94,10 @@ class Ring:
     def completed(
         self, first: NodeId, count: int, rank: Callable[[NodeId], tuple[float | str, ...]]
     ) -> list[NodeId]:
-        """Return `first` and the lowest-ranking choices: `count` nodes if there are enough."""
+        """Return `count` nodes for a partition: `first`, then the suitable nodes of the lowest `rank`.
+
+        The result is shorter if there are not enough suitable nodes.
+        """
         nodes = [first]
         while len(nodes) < count and (choices := self.choices(nodes)):
             nodes.append(min(choices, key=rank))

@@ -35,9 +35,9 @@ class BootstrapRecord:
     """Describes how the cluster was formed. It is the same on every node and never changes."""
 
     cluster_id: int
-    """128 random bits, not 0."""
+    """The cluster's id, which is 128 random bits and never 0."""
     membership: Membership
-    """Voters of group 0 at its offset 0."""
+    """The initial voters of the metadata's Raft group."""
     cluster_version: int = FIRST
     """The cluster version that the cluster began with."""
 
@@ -102,15 +102,15 @@ class Partition:
     replicas: tuple[Replica, ...]
     """The desired replicas. The first is the preferred leader."""
     placed_offsets: tuple[Position, ...]
-    """For each of `replicas`, then of `leaving`, the offset of the record that placed it."""
+    """The metadata offset at which each replica was placed, for `replicas` followed by `leaving`."""
     next_replica_id: int
     version: int = 0
-    """Counts the changes of `replicas` as a set. The group's memberships carry this version."""
+    """The number of changes to the set of `replicas`. The Raft group's memberships carry this version."""
     moving: bool = False
     leaving: tuple[Replica, ...] = ()
     """Former replicas, which are kept until the move is settled."""
     never_settled: bool = True
-    """Whether no move has completed yet, in which case no replica may have a log to copy from."""
+    """Whether no move of the partition has completed yet. Its replicas may then have no log to copy."""
 
     @property
     def preferred_leader(self) -> NodeId:
@@ -202,11 +202,14 @@ class Topic:
     request_id: int
     """The id of the request that created the topic, by which a retry is recognised."""
     creator: str = ""
-    """The user who created it. Empty without a login, and for topics of an older release."""
+    """The user who created the topic. Empty without a login, and for topics of an older release."""
     created_partitions: tuple[CreatedPartitions, ...] = ()
     """The creators of the partitions, sorted by user. Partitions that no user created are left out."""
     slot_bits: int = 0
-    """As in `GroupCreation`, for all partitions. It is 0 if control entries take offsets."""
+    """How many low bits of a log position count control entries (see `GroupCreation`).
+
+    It applies to all partitions, and is 0 if control entries take offsets.
+    """
 
 
 @dataclass(frozen=True, slots=True)
@@ -238,11 +241,14 @@ class MetadataState:
     controllers: tuple[NodeId, ...] = ()
     """The desired voters of the metadata, in ascending order."""
     members_version: int = 0
-    """Counts the changes to the desired members of group 0. Its memberships carry this version."""
+    """The number of changes to the desired members of the metadata's Raft group.
+
+    That group's memberships carry this version.
+    """
     removed_nodes: frozenset[NodeId] = frozenset()
     """The ids of removed nodes, which are never reused. The set is for lookups, not iteration."""
     moving: Mapping[GroupId, Partition] = field(default_factory=dict)
-    """Partitions that are moving."""
+    """The partitions whose replicas are being moved, by Raft group id."""
     cluster_version: int = FIRST
     """Determines the features that nodes may use. See `streamlog.model.cluster_version`."""
     access: Mapping[str, AccessEntry] = field(default_factory=dict)
@@ -253,7 +259,7 @@ class MetadataState:
     """
 
     def purpose_of(self, topic: Topic) -> str:
-        """Return what a topic was created for."""
+        """Return a topic's purpose, which marks the topics that store a queue or a stream."""
         is_set = self.cluster_version >= PURPOSES
         return topic.config.purpose if is_set else former_purpose(topic.name, topic.config)
 

@@ -43,8 +43,10 @@ from streamlog.model.purposes import with_purpose
 from streamlog.model.settings.topic import RESTORE_ID
 
 SLOT_BITS: Final = 12
-"""A new topic's `slot_bits`. Only the 4,096th control entry in a row takes an offset, and offsets end
-at 2^51, which is 71 years at a million records per second.
+"""How many low bits of a log position count control entries in a new topic.
+
+Only the 4,096th control entry in a row takes an offset. Offsets end at 2^51, which is 71 years at a
+million records per second.
 """
 _UNKNOWN_OFFSET = Position(0)
 
@@ -253,6 +255,7 @@ def _place(
 def _assigned(
     assignments: Sequence[Assignment], numbers: range, replication_factor: int, able: list[NodeId]
 ) -> Sequence[tuple[NodeId, ...]]:
+    """Validate the manual assignments of new partitions, and return the nodes of each partition."""
     if [each.partition for each in assignments] != list(numbers):
         raise StreamlogError(
             Reason.INVALID_REQUEST,

@@ -48,7 +48,7 @@ _ROLE_FORM = (
 _INVISIBLE: Final = frozenset({"Cc", "Cf", "Cs", "Zl", "Zp"})
 """The Unicode categories of control characters, surrogates and line breaks."""
 _JOINERS: Final = "\u200c\u200d"
-"""These invisible characters are part of ordinary words in Persian and in Indic scripts."""
+"""The invisible characters that are allowed, because Persian and Indic scripts need them in words."""
 
 
 def is_role_name(name: str) -> bool:

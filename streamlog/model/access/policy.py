@@ -68,6 +68,7 @@ class _Acls:
             self._denials.append(acl)
 
     def about(self, name: str, prefixed: bool) -> Iterator[Acl]:
+        """Yield the ACLs that apply to a name, or with `prefixed` to the names that begin with it."""
         if prefixed:
             yield from (acl for acl in self._denials if acl.name.startswith(name))
         else:
@@ -114,7 +115,7 @@ class Policy:
         return self._quotas.get(user) or self._quotas.get(ANY)
 
     def roles_of(self, user: str, given: Iterable[str] = ()) -> list[str]:
-        """Return the user's roles in sorted order, including those `given` by the OpenID provider."""
+        """Return the user's roles in sorted order, including the roles from the OpenID provider."""
         return sorted({*self._roles.get(user, ()), *given})
 
     def principals_of(self, user: str, given_roles: Iterable[str] = ()) -> list[str]:

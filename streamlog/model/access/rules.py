@@ -30,7 +30,7 @@ class Usage(Enum):
     PRODUCE = "produce_bytes_per_second"
     FETCH = "fetch_bytes_per_second"
     CHANGE = "changes_per_second"
-    """Such a call is also written to the audit log."""
+    """A call that changes the cluster. It is also written to the audit log."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,7 +97,10 @@ _READ_SUBJECT = _subject(_READ, "subject")
 _WRITE_SUBJECT = _subject(Operation.WRITE, "subject")
 _READ_REFERENCES = _subject(_READ, "schema.references.subject")
 WRITE_TRANSACTIONS: Final = _transactions(Operation.WRITE, "transactional_id")
-"""Produce and Kafka's InitProducerId need this too, if the request has a transactional id."""
+"""The permission to write with a transactional id.
+
+Produce and Kafka's InitProducerId need it too, if the request has a transactional id.
+"""
 
 RULES: Final[Mapping[str, Mapping[str, Rule]]] = {
     "streamlog.v1.RecordService": {
@@ -277,8 +280,9 @@ RULES: Final[Mapping[str, Mapping[str, Rule]]] = {
 
 @dataclass(frozen=True, slots=True)
 class Delegation:
-    """Work that the cluster does later on a user's behalf. It waits while the owner lacks a
-    permission.
+    """Work that the cluster does later on a user's behalf.
+
+    The work waits while its owner lacks a permission.
     """
 
     owner: str
@@ -317,10 +321,10 @@ permissions of each delegation that the queue uses.
 
 _ADMINISTRATOR = Rule(_ALTER_CLUSTER.needs)
 _NATIVE = Rule()
-"""The handler calls native methods as the user, so their entries in `RULES` apply."""
+"""The rule of a Kafka API whose handler calls native methods as the user, so that `RULES` applies."""
 _MEMBER = Rule((_group(_READ, "group_id"),))
 DESCRIBE_TRANSACTIONS: Final = _transactions(_DESCRIBE)
-"""FindCoordinator needs this for a transactional id."""
+"""The permission to describe a transactional id, which Kafka's FindCoordinator needs too."""
 DESCRIBE_GROUP: Final = _group(_DESCRIBE)
 
 KAFKA_RULES: Final[Mapping[str, Rule]] = {

@@ -33,7 +33,7 @@ _DEFAULT: Final = "default"
 _VHOST: Final = re.compile("([a-zA-Z0-9_-]{1,62}):")
 _SPECIAL: Final = ("+", "#", OWN_LEVEL)
 _MISTAKE: Final = re.compile(r"[+#*{}]|^%[uc]$")
-"""It finds misplaced wildcards, and the placeholders of other brokers."""
+"""The pattern that finds misplaced wildcards, and the placeholders of other brokers."""
 
 Levels = tuple[str, ...]
 
@@ -57,12 +57,12 @@ def levels_of(name: str, *, prefixed: bool = False) -> Levels:
 
 
 def is_valid_prefix(name: str) -> bool:
-    """Return whether a name has the form that PREFIX_FORM describes."""
+    """Return whether an ACL's name is a valid MQTT topic prefix, as `PREFIX_FORM` describes it."""
     return is_valid(name) and "#" not in name and levels_of(name)[-1] not in _SPECIAL
 
 
 def is_valid(name: str) -> bool:
-    """Return whether a name has the form that FORM describes."""
+    """Return whether an ACL's name is a valid MQTT topic filter, as `FORM` describes it."""
     levels = levels_of(name)[1:]
     return (
         name.isprintable()
@@ -73,12 +73,12 @@ def is_valid(name: str) -> bool:
 
 
 def name_of_key(vhost: str, key: str) -> str:
-    """Return the name that ACLs have for a routing key of `amq.topic`."""
+    """Return the MQTT topic name under which ACLs cover a routing key of `amq.topic`."""
     return _name(vhost, topic_of_key(key))
 
 
 def name_of_pattern(vhost: str, pattern: str) -> str:
-    """Return the name of the narrowest filter that matches everything that a binding key does."""
+    """Return the ACL name of the narrowest MQTT filter that matches all that a binding key matches."""
     words = pattern.split(".")
     before = list(takewhile("#".__ne__, words))
     levels = ["+" if word == "*" else word and topic_of_key(word) for word in before]
@@ -86,7 +86,7 @@ def name_of_pattern(vhost: str, pattern: str) -> str:
 
 
 def other_spelling(name: str) -> str:
-    """Return a remark that tells the users of other protocols what an MQTT topic is to them."""
+    """Return a remark for error messages that shows how other protocols spell an MQTT topic."""
     key = filter_of_pattern("/".join(levels_of(name)[1:]))  # It is its own inverse.
     return f" (the subject, channel, JMS topic or routing key {key!r})"
 

@@ -16,7 +16,7 @@ NODE_ID_STEP: Final = 1_000
 
 @dataclass(frozen=True, slots=True)
 class HostNameSetting(Setting[str]):
-    """A setting that holds the name of a host, or nothing."""
+    """A setting that holds the name of a host, or is empty."""
 
     @property
     def allowed(self) -> str:

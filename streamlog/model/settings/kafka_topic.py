@@ -46,7 +46,7 @@ from streamlog.model.settings.topic import (
 )
 
 DECLARED: Final = "kafka."
-"""The prefix of the keys under which declared values are stored."""
+"""The prefix of the keys under which a topic stores its settings as a Kafka client declared them."""
 _TEXT_CHARACTERS_MAX: Final = 4_096
 _INT_MAX: Final = 2**31 - 1
 _LONG_MAX: Final = 2**63 - 1
@@ -54,7 +54,7 @@ _LONG_MAX: Final = 2**63 - 1
 
 @dataclass(frozen=True, slots=True)
 class _PatternSetting(Setting[str]):
-    """Text that is only checked for its form."""
+    """A text setting that is only checked against a regular expression."""
 
     pattern: str
     description: str
@@ -99,28 +99,35 @@ TIER_SETTINGS: Final[Mapping[str, Setting[Any]]] = {
     "local.retention.ms": IntegerSetting(-2, -2, _LONG_MAX),
     REMOTE_STORAGE: BooleanSetting(False),
 }
-"""The same for tiered storage."""
+"""The settings of tiered storage, with Kafka's ranges. Their native keys equal Kafka's names."""
 DERIVED_SETTINGS: Final = {**CLEANER_SETTINGS, **TIER_SETTINGS}
+"""The settings whose native values the metadata leader derives from their Kafka declarations."""
 KEYS: Final = {
     _RENAMED.get(key, key): key
     for key in TOPIC_SETTINGS
     if key not in _NATIVE_ONLY and key not in DERIVED_SETTINGS
 }
-"""The native keys of the other settings that have one, by Kafka's names."""
+"""The native key of each Kafka setting that is translated directly, by Kafka's name."""
 _WORDS: Final = {"create": "CreateTime", "append": "LogAppendTime", "none": "uncompressed"}
 _OTHER_CODECS: Final = ("gzip", "snappy", "lz4")
-"""With these, batches are stored as they come. Recoding to zstd would lock out clients that lack it."""
+"""The values of compression.type with which batches are stored as they were sent.
+
+Recoding them to zstd would lock out clients that lack it.
+"""
 _KAFKAS_RANGES: Final = {
     "compression.zstd.level": IntegerSetting(3, -131_072, 22),
     "segment.bytes": IntegerSetting(1 << 30, 14, _INT_MAX),
     "segment.ms": IntegerSetting(1, 1, _LONG_MAX),
 }
-"""These only tune the storage, so a value outside the native range becomes the nearest one in it."""
+"""The settings that accept Kafka's wider range, and are then clamped to the native range.
+
+They only tune the storage, so the nearest native value will do.
+"""
 
 _MIN_IN_SYNC: Final = "min.insync.replicas"
 _DIFFERENCE: Final = "message.timestamp.difference.max.ms"
 _DIFFERENCE_KEYS: Final = ("message.timestamp.before.max.ms", "message.timestamp.after.max.ms")
-"""Kafka 3.x has one setting for both, which either of them overrides."""
+"""The two settings that replace Kafka 3.x's message.timestamp.difference.max.ms, and override it."""
 _REPLICAS: Final = _PatternSetting("", r"(\*|\d+:\d+( *, *\d+:\d+)*)?", "* or PARTITION:NODE pairs")
 _WITHOUT_EFFECT: Final[Mapping[str, Setting[Any]]] = {
     "compression.gzip.level": IntegerSetting(-1, -1, 9),
@@ -150,9 +157,9 @@ _NEVER_TRUE: Final = {
     ),
 }
 _ALWAYS_MET: Final = (_MIN_IN_SYNC, "flush.messages", "flush.ms")
-"""Every accepted value of these holds, because a majority fsyncs each write."""
+"""The settings whose every accepted value is satisfied, because a majority fsyncs each write."""
 _REMOVED_IN_KAFKA_4: Final = ("message.downconversion.enable", "message.format.version")
-"""These are reported only if they were declared, because a tool could not copy them to Kafka 4."""
+"""The settings that are reported only if declared, because a tool could not copy them to Kafka 4."""
 NAMES: Final = (*KEYS, *DERIVED_SETTINGS, *_WITHOUT_EFFECT, _DIFFERENCE)
 
 
@@ -183,12 +190,15 @@ def from_kafka(values: Mapping[str, str | None], replication_factor: int) -> dic
 
 
 def declarations(values: Mapping[str, str | None]) -> dict[str, str]:
-    """Return the overrides that remember these settings. Raises as `from_kafka`."""
+    """Return the `kafka.NAME` overrides that store these settings as they were declared.
+
+    Raises StreamlogError(INVALID_CONFIG).
+    """
     return {DECLARED + name: _parsed(name, text)[0] for name, text in values.items()}
 
 
 def derived_overrides(overrides: Mapping[str, str], names: Iterable[str]) -> dict[str, str]:
-    """Return the native overrides for those of the named settings that are declared in `overrides`."""
+    """Return the native overrides for each of `names` that has a Kafka declaration in `overrides`."""
     native = {}
     for name in names:
         if (text := overrides.get(DECLARED + name)) is not None:
@@ -200,26 +210,26 @@ def derived_overrides(overrides: Mapping[str, str], names: Iterable[str]) -> dic
 
 
 def is_declaration(key: str) -> bool:
-    """Return whether a topic's override of this key remembers one of Kafka's settings."""
+    """Return whether an override's key has the form `kafka.NAME`, which stores a declared value."""
     return key.startswith(DECLARED) and key.removeprefix(DECLARED) in NAMES
 
 
 def check_declaration(key: str, text: str) -> None:
-    """Raise INVALID_CONFIG unless `declarations` could have returned this override."""
+    """Raise INVALID_CONFIG unless a `kafka.NAME` override has a valid value in its canonical form."""
     name = key.removeprefix(DECLARED)
     if text != (declared := _parsed(name, text)[0]):
         raise refusal(key, text, f"write it as {declared!r}")
 
 
 def is_ignored(name: str, text: str) -> bool:
-    """Return whether an accepted setting asks for something that does not happen here."""
+    """Return whether an accepted Kafka setting asks for behaviour that streamlog does not have."""
     if name in _WITHOUT_EFFECT and name not in _ALWAYS_MET:
         return _parsed(name, text)[0] != _default_of(name)
     return name == "compression.type" and text in _OTHER_CODECS
 
 
 def to_kafka(config: TopicConfig, replication_factor: int) -> dict[str, str]:
-    """Return every setting as it is in force, by name, without regard to what was declared."""
+    """Return a topic's effective settings by Kafka's names, without regard to what was declared."""
     values = {
         name: _default_of(name) for name in _WITHOUT_EFFECT if name not in _REMOVED_IN_KAFKA_4
     }
@@ -238,7 +248,10 @@ def to_kafka(config: TopicConfig, replication_factor: int) -> dict[str, str]:
 def declared_values(
     overrides: Iterable[tuple[str, str]], config: TopicConfig, replication_factor: int
 ) -> dict[str, str]:
-    """Return what was declared for a topic, by name, except what a native change has since replaced."""
+    """Return the values that Kafka clients declared for a topic, by Kafka's names.
+
+    A value that a native change has since replaced is left out.
+    """
     values = {}
     for key, text in overrides:
         if is_declaration(key):

@@ -31,7 +31,7 @@ class Api:
 
     name: str
     clients: str
-    """The name that messages use for its clients."""
+    """The name that messages to the user have for this API's clients, such as "MQTT clients"."""
     port: int = 0
     """The customary port of a messaging protocol, or 0 for the APIs of the log."""
     websocket: WebSocketRules | None = None

@@ -707,7 +707,7 @@ class NodeConfig:
         )
 
     def takes_passwords(self, listener_name: str) -> bool:
-        """Return whether clients may send the password itself to this one of `listeners`."""
+        """Return whether clients may send their password itself, not a proof of it, to this listener."""
         listener = next(each for each in self.listeners if each.name == listener_name)
         is_local = self.loopback_passwords and is_loopback(host_of(listener.bind))
         return is_local or listener.protocol not in CLEAR_TEXT
@@ -724,8 +724,9 @@ class NodeConfig:
 
     @classmethod
     def from_text(cls, values: Mapping[str, str]) -> NodeConfig:
-        """Parse text values by key, with defaults for the rest. Raises
-        StreamlogError(INVALID_CONFIG).
+        """Parse text values by key, with defaults for the rest.
+
+        Raises StreamlogError(INVALID_CONFIG).
         """
         parsed = parse_settings(values, NODE_SETTINGS, "a node")
         fields: dict[str, Any] = {field_of(key): value for key, value in parsed.items()}

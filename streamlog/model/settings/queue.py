@@ -28,7 +28,7 @@ LEASE_MS_MIN: Final = 100
 PRIORITIES: Final = 10
 PRIORITY_HEADER: Final = "priority"
 ORPHAN_LABEL: Final = "pubsub.topic_deleted"
-"""It marks a queue that the Pub/Sub gateway has paused because its topic was deleted."""
+"""The label of a queue that the Pub/Sub gateway has paused because its topic was deleted."""
 CREDIT_MAX: Final = 50_000
 """The most credit that a Consume stream may have, and the most receipts that it may take over."""
 RECEIVE_MESSAGES_MAX: Final = 1_000
@@ -132,8 +132,9 @@ class QueueConfig:
 
     @classmethod
     def from_overrides(cls, overrides: Mapping[str, str]) -> QueueConfig:
-        """Parse text values by key, with defaults for the rest. Raises
-        StreamlogError(INVALID_CONFIG).
+        """Parse text values by key, with defaults for the rest.
+
+        Raises StreamlogError(INVALID_CONFIG).
         """
         parsed = parse_settings(overrides, QUEUE_SETTINGS, "a queue")
         fields: dict[str, Any] = {field_of(key): value for key, value in parsed.items()}

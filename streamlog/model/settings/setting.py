@@ -53,8 +53,9 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class Setting(ABC, Generic[T]):
-    """The base class of the types of settings. `setting` and `settings_of` fill in its common
-    fields.
+    """The base class of the types of settings.
+
+    The functions `setting` and `settings_of` fill in its common fields.
     """
 
     default: T
@@ -296,8 +297,9 @@ def parse_settings(
 
 
 def readable(settings: Mapping[str, Setting[Any]], key: str, text: str) -> str:
-    """Return a setting's text with units, for display. Unknown keys and invalid values are
-    unchanged.
+    """Return a setting's value with units, for display.
+
+    The text is returned unchanged if the key is unknown or the value is invalid.
     """
     setting = settings.get(key)
     if not isinstance(setting, IntegerSetting):

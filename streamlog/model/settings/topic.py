@@ -35,7 +35,7 @@ VALUE_VALIDATION: Final = "value.schema.validation"
 RESTORE_ID: Final = "restore.id"
 RESTORE_IN_PROGRESS: Final = "restore.in.progress"
 RESTORE_SETTINGS: Final = (RESTORE_ID, RESTORE_IN_PROGRESS)
-"""These hold the state of a restore, so tools that copy or declare settings leave them out."""
+"""The settings that hold the state of a restore. Tools that copy or declare settings leave them out."""
 PURPOSE: Final = "purpose"
 GENERAL: Final = "general"
 QUEUE: Final = "queue"
@@ -245,8 +245,9 @@ class TopicConfig:
 
     @classmethod
     def from_overrides(cls, overrides: Mapping[str, str]) -> TopicConfig:
-        """Parse text values by key, with defaults for the rest. Raises
-        StreamlogError(INVALID_CONFIG).
+        """Parse text values by key, with defaults for the rest.
+
+        Raises StreamlogError(INVALID_CONFIG).
         """
         parsed = parse_settings(overrides, TOPIC_SETTINGS, "a topic")
         fields: dict[str, Any] = {field_of(key): value for key, value in parsed.items()}
@@ -283,7 +284,7 @@ class TopicConfig:
         }
 
     def raised_by(self, overrides: Mapping[str, str]) -> dict[str, str]:
-        """Return those overrides that are above the present values. Raises StreamlogError."""
+        """Return only the overrides that are above the present values. Raises StreamlogError."""
         raised: dict[str, str] = {}
         for key, wanted in parse_settings(overrides, TOPIC_SETTINGS, "a topic").items():
             if not isinstance(kind := TOPIC_SETTINGS[key], IntegerSetting):

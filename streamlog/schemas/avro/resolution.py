@@ -28,8 +28,10 @@ class Resolver:
     def __init__(self, comparison: Comparison) -> None:
         self._comparison = comparison
         self._records: dict[tuple[Type, Type], list[str]] = {}
-        """The problems of each pair of records. A pair that is still being compared has none,
-        which ends the comparison of recursive types."""
+        """The problems of each pair of records.
+
+        A pair that is still being compared has none, which ends the comparison of recursive types.
+        """
 
     def problems(self, reader: Type, writer: Type, where: str, depth: int = 0) -> list[str]:
         """Return the reasons why `reader` cannot read `writer`. `where` starts each sentence."""
@@ -114,7 +116,7 @@ class Resolver:
 
 
 def _matches(reader: Type, writer: Type) -> bool:
-    """Tell whether the kinds and the names agree. Namespaces do not have to."""
+    """Return whether a reader's and a writer's type agree in kind and name. Namespaces may differ."""
     if reader.kind != writer.kind:
         return reader.kind in _PROMOTIONS.get(writer.kind, ())
     namespace, _, name = reader.name.rpartition(".")

@@ -54,12 +54,12 @@ class Type:
 
     @property
     def label(self) -> str:
-        """The name that tells the branches of a union apart."""
+        """The type's name, or else its kind. This distinguishes the branches of a union."""
         return self.name or self.kind
 
     @property
     def branches(self) -> tuple[Type, ...]:
-        """The branches of a union. Any other type is its own only branch."""
+        """The branches of a union. For any other type, a tuple with only that type."""
         return self.children if self.kind == "union" else (self,)
 
     def __str__(self) -> str:

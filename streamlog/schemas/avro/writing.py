@@ -156,7 +156,7 @@ def _has_exactly(branch: Type, value: Mapping[Any, Any]) -> bool:
 
 
 def _is_last_resort(branch: Type, value: Any, native: bool) -> bool:
-    """Tell whether a branch would change the value, so that the other branches are tried first."""
+    """Return whether a union's branch would change the value, so that the others are tried first."""
     if native and logical_type(branch):
         return not isinstance(value, date | time | Decimal | UUID)
     if branch.kind in ("bytes", "fixed"):

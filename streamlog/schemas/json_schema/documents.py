@@ -52,10 +52,10 @@ class Subschema:
     base: str
     """The URI that its references are relative to."""
     pointer: str
-    """Its place, for messages."""
+    """The subschema's location in its document, for error messages."""
 
     def keywords(self) -> dict[str, Any]:
-        """Return the keywords of an object, without those that its draft does not have yet."""
+        """Return the subschema's keywords, except the ones that only later drafts define."""
         draft = self.document.draft
         return {key: item for key, item in self.source.items() if _FIRST_DRAFT.get(key, 0) <= draft}
 
@@ -67,6 +67,7 @@ class Subschema:
         return Subschema(self.document, source, self.base, pointer).with_own_base()
 
     def with_own_base(self) -> Subschema:
+        """Return the subschema with its `$id` as its base URI, if it has one."""
         identifier = self.identifier().partition("#")[0]
         if not identifier:
             return self

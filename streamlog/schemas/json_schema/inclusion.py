@@ -27,7 +27,7 @@ from streamlog.schemas.limits import PROBLEMS_MAX
 from streamlog.schemas.schema import Comparison
 
 Writer = tuple[Node, ...]
-"""Nodes that all hold for the values that are written. An empty tuple allows any value."""
+"""The schema nodes that every written value satisfies. An empty tuple allows any value."""
 _ONLY: Final = {kind: Node(kinds=frozenset([kind])) for kind in ("string", "object")}
 _FINITE: Final[dict[str, list[Any]]] = {"null": [None], "boolean": [False, True]}
 _ANY_NAME: Final = "*"
@@ -35,7 +35,7 @@ _STEPS_PER_CASE: Final = 4
 
 
 class Inclusion:
-    """Compares the nodes of one reader with those of one writer."""
+    """Checks that a reader's JSON schema accepts every value that a writer's schema accepts."""
 
     def __init__(self, comparison: Comparison) -> None:
         self._budget = comparison.budget
@@ -82,7 +82,7 @@ class Inclusion:
                     yield from self._case(reader, parts, kind, path, depth)
 
     def _choices(self, writer: Writer) -> Iterator[Writer]:
-        """Yield the nodes that hold together, for each way to choose among the alternatives."""
+        """Yield the nodes that apply together, for each choice among the writer's anyOf and oneOf."""
         stack: list[tuple[dict[Node, None], list[list[Node]]]] = [({}, [[node] for node in writer])]
         while stack:
             parts, undecided = stack.pop()
@@ -134,6 +134,7 @@ class Inclusion:
                     yield self._say.kind(path, kind_of(value))
 
     def _case(self, reader: Node, writer: Writer, kind: str, path: Path, depth: int) -> list[str]:
+        """Return why the reader refuses some of the writer's values of one kind."""
         self._budget.spend(_STEPS_PER_CASE + len(writer), depth)
         if kind not in reader.kinds:
             return [self._say.kind(path, kind)]
@@ -161,7 +162,7 @@ class Inclusion:
     def _alternatives(
         self, group: list[Node], writer: Writer, kind: str, path: Path, depth: int
     ) -> list[str]:
-        """Return no problems if one alternative fits, and otherwise those of the closest one."""
+        """Return no problems if one of the reader's alternatives fits, or else the closest one's."""
         # Alternatives mostly keep their order, so the search starts after the previous match.
         start = self._last_match.get(id(group), -1) + 1
         failures = []
@@ -223,7 +224,10 @@ class Inclusion:
         return found or _optional(node.other_properties)
 
     def _member(self, reader: Node, writer: Writer, path: Path, depth: int) -> list[str]:
-        """Compare a property or an item, and blame the content model where it is the cause."""
+        """Compare the schemas of a property or an item.
+
+        If an open or closed content model causes the problem, the message says so.
+        """
         problems = self.problems(reader, writer, path, depth)
         if problems and reader is NOTHING:
             return [self._say.closed(path)]
@@ -320,5 +324,5 @@ def _optional(node: Node | None) -> list[Node]:
 
 
 def _first(problems: Iterable[str]) -> list[str]:
-    """Return the first problems without repeats, and do not look for more."""
+    """Return the first `PROBLEMS_MAX` problems without duplicates, and stop the search there."""
     return list(dict.fromkeys(islice(problems, PROBLEMS_MAX)))

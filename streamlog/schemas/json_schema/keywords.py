@@ -36,7 +36,7 @@ def unensured(reader: Node, writer: tuple[Node, ...], kind: str) -> Iterator[str
 def _bound(
     reader: Node, writer: tuple[Node, ...], inclusive: str, sign: int, exclusive: str = ""
 ) -> Iterator[str]:
-    """Compare lower bounds, or with the sign -1, upper bounds."""
+    """Yield the reader's bounds that the writer does not guarantee. `sign` is -1 for upper bounds."""
 
     def strictness(node: Node) -> Iterator[tuple[tuple[float, bool], str]]:
         for keyword in (inclusive, exclusive):

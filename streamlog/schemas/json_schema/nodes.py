@@ -40,7 +40,7 @@ class Node:
 
     kinds: frozenset[str] = ALL_KINDS
     hinted_kinds: frozenset[str] = frozenset()
-    """The kinds that its keywords are about, which may be all that its author had in mind."""
+    """The kinds of value that the node's keywords apply to, which may be all that its author meant."""
     values: dict[str, Any] | None = None
     """The values of `enum` and `const`, by their `value_key`."""
     has_default: bool = False
@@ -94,7 +94,7 @@ def value_key(value: Any) -> str:
 
 
 def link(document: Document) -> tuple[Node, int]:
-    """Return the node of a document, and the steps that one pass over all its keywords takes."""
+    """Return the root node of a document, and the steps that one pass over all its keywords takes."""
     linker = _Linker()
     try:
         root = linker.node(document.root)

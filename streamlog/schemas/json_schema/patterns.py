@@ -22,7 +22,7 @@ _TOKEN: Final = re.compile(
     r"\\u[dD][89abAB]\w\w\\u[dD][c-fC-F]\w\w|\\u[0-9A-Fa-f]{4}|\\u\{|\\.|\(\?[=!]|.", re.DOTALL
 )
 _SPACES: Final = r"\t-\r\p{Z}\x{FEFF}"
-"""JavaScript's `\\s`. That of RE2 has only ASCII characters."""
+"""The characters that JavaScript counts as whitespace. RE2's own class has only ASCII characters."""
 _WORK_PER_STEP: Final = 512
 
 
@@ -77,7 +77,10 @@ def _escape(piece: str) -> str:
 
 
 def _split(tokens: list[str]) -> list[tuple[str, bool]]:
-    """Return expressions, each with whether it must match or must not."""
+    """Split a pattern's leading lookaheads into separate expressions.
+
+    Return each expression with whether it must match or must not.
+    """
     parts = []
     start, depth = 1, 0
     for index, piece in enumerate(tokens):

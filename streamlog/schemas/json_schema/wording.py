@@ -20,7 +20,7 @@ _KINDS: Final = {
 
 
 class Wording:
-    """Words problems for one direction of a check."""
+    """Writes the messages about incompatible JSON schemas, for one direction of a check."""
 
     def __init__(self, comparison: Comparison) -> None:
         self._backward = comparison.backward

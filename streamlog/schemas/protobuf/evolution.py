@@ -131,7 +131,7 @@ class _Evolution:
         )
 
     def _merged(self, oneof: Any, written: Any) -> Iterator[str]:
-        """Report fields that the writer can set together, of which the reader keeps only one."""
+        """Report fields that the writer can set together, but that share a oneof in the reader."""
         origins = {}
         for field in oneof.fields:
             if field.number in written:

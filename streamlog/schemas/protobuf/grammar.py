@@ -21,7 +21,7 @@ from google.protobuf.descriptor_pb2 import (
 from streamlog.schemas.protobuf.tokens import Tokens, quoted
 
 NESTING_MAX: Final = 31
-"""The levels of messages, and of braces in an option. protoc has the same limit for messages."""
+"""The deepest nesting of messages, and of braces in an option. protoc limits messages alike."""
 FIELD_NUMBER_MAX: Final = 2**29 - 1
 ENUM_NUMBER_MAX: Final = 2**31 - 1
 SCALARS: Final = {
@@ -104,7 +104,10 @@ class _Parser:
         tokens.expect(";")
 
     def _body(self, owner: Any) -> Iterator[None]:
-        """Stop at each statement between braces, except for the options of the `owner`."""
+        """Yield once for each statement between braces, for the caller to parse.
+
+        The options of the `owner` are parsed here instead.
+        """
         self._tokens.expect("{")
         while not self._tokens.accept("}"):
             if self._tokens.kind == "end":
@@ -287,13 +290,13 @@ class _Parser:
         )
 
     def _separated(self) -> Iterator[None]:
-        """Stop at each item of a list with commas."""
+        """Yield once for each item of a comma-separated list, for the caller to parse."""
         yield
         while self._tokens.accept(","):
             yield
 
     def _bracketed(self) -> Iterator[None]:
-        """Stop at each item of a list in brackets, if there is one."""
+        """Yield once for each item of an optional list in square brackets, for the caller to parse."""
         if self._tokens.accept("["):
             yield from self._separated()
             self._tokens.expect("]")

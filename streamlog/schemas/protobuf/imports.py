@@ -56,7 +56,7 @@ CONFLUENT_FILES: Final = {
 
 @dataclass(frozen=True, slots=True)
 class File:
-    """A linked file, which is never changed."""
+    """A linked .proto file with its imports. It is never changed."""
 
     descriptor: FileDescriptorProto
     imports: Mapping[str, File]

@@ -22,7 +22,7 @@ from streamlog.schemas.protobuf.imports import File
 from streamlog.schemas.protobuf.tokens import NAME_CHARACTERS_MAX, invalid
 
 DECLARATIONS_MAX: Final = 20_000
-"""The messages, fields, enum values and other named parts of one file."""
+"""The most messages, fields, enum values and other named parts in one file."""
 _CHILDREN: Final = {
     "FileDescriptorProto": ("message_type", "enum_type", "extension", "service"),
     "DescriptorProto": ("field", "oneof_decl", "nested_type", "enum_type", "extension"),
@@ -60,7 +60,7 @@ def declarations(file: FileDescriptorProto) -> Iterator[tuple[str, Any]]:
 
 
 class Names:
-    """The names that a file can use, with Protobuf's rules for scopes."""
+    """Resolves the names that a .proto file uses, by Protobuf's rules for scopes."""
 
     def __init__(self, files: Iterable[FileDescriptorProto], budget: Budget) -> None:
         self._budget = budget
@@ -76,7 +76,7 @@ class Names:
                 package = package.rpartition(".")[0]
 
     def find(self, name: str, scope: str, kinds: tuple[type, ...]) -> tuple[str, Any] | None:
-        """Return the full name and the declaration that a name means, if it is of those kinds.
+        """Return the full name and the declaration that a name refers to, if that is one of `kinds`.
 
         The innermost scope that declares the name's first part decides.
         """
@@ -92,7 +92,7 @@ class Names:
         return (full_name, found) if isinstance(found, kinds) else None
 
     def type(self, name: str, user: str, *kinds: type) -> tuple[str, Any]:
-        """Return the absolute name and the declaration of a type that `user` mentions."""
+        """Return the absolute name and the declaration of a type that a field or method names."""
         found = self.find(name, user.rpartition(".")[0], kinds)
         if found is None:
             advice = "Declare it, or import its file and add a reference to that schema"

@@ -40,7 +40,7 @@ def to_text(file: FileDescriptorProto, pool: DescriptorPool, *, normalize: bool)
 
 
 class _Printer:
-    """Each method returns the lines of one declaration."""
+    """Formats a file descriptor as .proto text. Each method returns the lines of one declaration."""
 
     def __init__(self, file: FileDescriptorProto, pool: DescriptorPool, normalize: bool) -> None:
         self._file = file

@@ -168,7 +168,10 @@ class ProtobufSchema(Schema):
         return self._classes[indexes]
 
     def indexes(self, name: str) -> tuple[int, ...]:
-        """Find a message by its name, with or without the package. Raises InvalidPayload."""
+        """Return the indexes that select a message in a payload, given the message's name.
+
+        The name may include the package. Raises InvalidPayload.
+        """
         indexes = []
         messages = self.file.descriptor.message_type
         local_name = name.removeprefix(".").removeprefix(f"{self.file.descriptor.package}.")
@@ -187,7 +190,7 @@ class ProtobufSchema(Schema):
 
 
 def _names(messages: Iterable[Any], prefix: str = "") -> Iterator[str]:
-    """Yield the names of messages and of those inside them, except for the entries of maps."""
+    """Yield the names of messages and of their nested messages, except for the entries of maps."""
     for message in messages:
         if not message.options.map_entry:
             yield prefix + message.name

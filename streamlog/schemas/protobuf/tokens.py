@@ -153,7 +153,7 @@ def _escaped_bytes(match: re.Match[bytes]) -> bytes:
 
 
 def quoted(value: str | bytes) -> str:
-    """Return a string literal."""
+    """Return the value as a quoted and escaped string literal of a .proto file."""
     if isinstance(value, bytes):
         return f'"{value.decode("latin-1").translate(_QUOTED_BYTES)}"'
     return f'"{value.translate(_QUOTED)}"'

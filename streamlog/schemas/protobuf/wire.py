@@ -46,7 +46,7 @@ def read_indexes(payload: bytes) -> tuple[list[int], int]:
 
 
 def write_indexes(indexes: Sequence[int]) -> bytes:
-    """Return the start of a payload."""
+    """Encode the message indexes with which a Protobuf payload starts."""
     output = bytearray()
     for index in [0] if list(indexes) == [0] else [len(indexes), *indexes]:
         number = index * 2

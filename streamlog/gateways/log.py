@@ -27,7 +27,7 @@ _Fields = tuple[tuple[str, str], ...]
 
 
 class Log:
-    """The log of one gateway."""
+    """The rate-limited event log of one gateway, which counts repeated events instead of writing them."""
 
     def __init__(self) -> None:
         self._repeats: dict[str, dict[str, Counter[_Fields]]] = {}

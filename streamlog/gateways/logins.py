@@ -18,9 +18,9 @@ from streamlog.model.errors import Reason
 from streamlog.model.shares import ANONYMOUS, Shares
 
 CLIENTS_MAX: Final = 200
-"""The clients that are kept. One more login closes the one that was used least recently."""
+"""The most clients that are cached. One more login closes the least recently used client."""
 NEW_LOGINS_MAX: Final = 50
-"""The logins that are being tried at a time, which the callers' addresses share."""
+"""The most login attempts in progress. The callers' addresses share this limit."""
 
 ClientT = TypeVar("ClientT", bound=Admin | Client)
 
@@ -31,27 +31,27 @@ class TooManyLogins(Exception):
 
 @dataclass(slots=True)
 class Login(Generic[ClientT]):
-    """A login holds the client of one credential."""
+    """The cluster client that is logged in with one caller's credential."""
 
     client: ClientT
     user: str
     """The principal, or ANONYMOUS if the cluster does not know the caller as a user."""
     requests: int = 0
-    """The requests that are using the client. It is closed only when there are none."""
+    """The number of requests that are using the client. It is closed only when there are none."""
 
     async def close(self) -> None:
-        """Close the client. Each failure of its work has been reported to the request concerned."""
+        """Close the client, ignoring errors, which the affected requests have already received."""
         with suppress(ClientError):
             await self.client.close()
 
 
 class KeptLogins(Generic[ClientT]):
-    """Holds the clients of all callers. `connect` returns a new client for a credential."""
+    """Caches a cluster client for each credential. `connect` returns a new client for a credential."""
 
     def __init__(self, connect: Callable[[str], ClientT]) -> None:
         self._connect = connect
         self._kept: dict[bytes, Login[ClientT]] = {}
-        """By the hash of the credential. The least recently used login comes first."""
+        """The logins by the hash of their credential, with the least recently used first."""
         self._trying = Shares(NEW_LOGINS_MAX)
 
     @asynccontextmanager

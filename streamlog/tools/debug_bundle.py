@@ -1,7 +1,7 @@
-"""Collects what somebody else needs to find a fault, for `streamlog debug bundle`.
+"""Collects the diagnostics that another person needs to find a fault, for `streamlog debug bundle`.
 
-Nothing is asked for that holds credentials. What applications may have put into descriptions is
-left out by the name of its field, and all text passes the redaction of the nodes' logs.
+The bundle requests nothing that holds credentials. Fields in which applications may have stored
+their own data are left out by name, and all text is redacted like the nodes' logs.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from streamlog.tools.doctor.survey import Survey
 LOG_BYTES_MAX: Final = 8 * MIB
 """A bundle holds at most this many bytes from the end of each log."""
 _LEFT_OUT: Final = frozenset({"metadata", "labels", "key", "all_of", "any_of", "none_of"})
-"""These fields are left out. They hold notes on committed offsets, labels and filters of queues."""
+"""The fields that are omitted: the metadata of committed offsets, and labels and filters of queues."""
 
 
 async def collect(
@@ -85,11 +85,11 @@ def _plain(descriptions: Any) -> list[dict[str, Any]]:
 
 
 def log_tail(path: Path) -> str:
-    """Whole lines, also of a pipe: `--log <(journalctl -u streamlog)`."""
+    """Return the last whole lines of a log, which may be a pipe: `--log <(journalctl -u streamlog)`."""
     try:
         with path.open("rb") as file:
             data = file.read(4_096)
-            if b"\0" in data:  # as at the start of every file that holds records
+            if b"\0" in data:  # Every file that holds records has a null byte near its start.
                 raise CommandFailed(f"--log {path} is not text; give a node's log", EXIT_USAGE)
             if file.seekable():
                 file.seek(max(0, file.seek(0, os.SEEK_END) - LOG_BYTES_MAX))
@@ -116,6 +116,7 @@ def settings_in(path: Path) -> dict[str, str]:
 
 
 def zipped(parts: dict[str, Any]) -> bytes:
+    """Return a ZIP archive with one redacted file for each part. Parts that are not text become JSON."""
     content = io.BytesIO()
     with zipfile.ZipFile(content, "w", zipfile.ZIP_DEFLATED) as archive:
         for name, part in parts.items():

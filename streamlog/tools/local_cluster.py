@@ -58,10 +58,8 @@ def forget_client_variables() -> None:
 def free_ports(count: int) -> list[int]:
     """Return consecutive loopback ports on which nothing is listening.
 
-    The ports lie below the system's ephemeral range. Otherwise an outgoing connection, or the
-    direct
+    The ports lie below the system's ephemeral range. Otherwise an outgoing connection, or the direct
     port of the first node to start, could take one of them before its node binds it.
-
     Raises CommandFailed if no such ports are found.
     """
     for _ in range(PORT_ATTEMPTS):

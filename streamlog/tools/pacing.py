@@ -14,7 +14,7 @@ BEHIND_S_MAX: Final = 0.1
 
 
 class Pacer:
-    """A pacer lets its caller take a given number of turns per second.
+    """Limits its caller to a given number of turns per second, which are evenly spaced.
 
     Invariant: in any t seconds it gives at most rate × (t + behind_s_max + 0.002) + 1 turns.
     """

@@ -10,7 +10,7 @@ Note = Callable[[str], None]
 
 
 class Meter(Protocol):
-    """A meter counts the records and bytes that a tool has processed."""
+    """A progress display that counts the records and bytes that a tool has processed."""
 
     records: int
     size_bytes: int
@@ -23,7 +23,7 @@ class Meter(Protocol):
 
 
 class Status(Protocol):
-    """A status is a line of text that the next one replaces."""
+    """A status line on the terminal, in which each text replaces the previous one."""
 
     def show(self, text: str) -> None:
         """Replace the line."""
@@ -31,7 +31,7 @@ class Status(Protocol):
 
 @dataclass(frozen=True, slots=True)
 class Reporter:
-    """A reporter gives a tool its notes, status lines and meters."""
+    """The functions through which a tool prints notes, and opens status lines and progress meters."""
 
     note: Note
     status: Callable[[], AbstractContextManager[Status]]

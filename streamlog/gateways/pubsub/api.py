@@ -23,7 +23,7 @@ PAGE_SIZE_MAX: Final = 100
 
 
 class Refusal(Exception):
-    """The status with which a call fails. `details` is a serialized google.rpc.Status, or empty."""
+    """The gRPC status with which a call fails. `details` is a serialized google.rpc.Status, or empty."""
 
     def __init__(self, code: StatusCode, message: str, details: bytes = b"") -> None:
         super().__init__(message)
@@ -31,7 +31,7 @@ class Refusal(Exception):
 
 
 def invalid(message: str) -> Refusal:
-    """Return the error for a request that is wrong in itself."""
+    """Return the INVALID_ARGUMENT error for a malformed request."""
     return Refusal(StatusCode.INVALID_ARGUMENT, message)
 
 
@@ -56,7 +56,10 @@ def duration_ms(name: str, duration: Proto, least_s: int, most_s: int) -> int:
 
 
 def check_supported(resource: Proto, supported: Collection[str]) -> None:
-    """Refuse any other field that is set. Some clients send an empty message for an unset field."""
+    """Refuse a resource that sets a field outside `supported`.
+
+    An empty message counts as unset, because some clients send one for an unset field.
+    """
     kind = resource.DESCRIPTOR.name
     for field, value in resource.ListFields():
         if field.name not in supported and (not hasattr(value, "ByteSize") or value.ByteSize()):

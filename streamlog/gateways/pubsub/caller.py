@@ -1,4 +1,4 @@
-"""Holds what the calls of one login share. Losing any of it loses no message or setting."""
+"""Holds the clients, limits and cache that one login's calls share. None of that must be durable."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ SEND_MS: Final = 20_000
 
 
 class Budget:
-    """A bounded amount that calls borrow from. Clients retry a call that finds too little."""
+    """A user's share of a limited resource, which calls borrow. Clients retry if it is used up."""
 
     def __init__(self, shares: Shares, user: str, unit: str) -> None:
         self._shares, self._user, self._unit = shares, user, unit
@@ -40,7 +40,7 @@ class Budget:
 
 
 class Caller:
-    """The cluster as one login sees it. Closing the client closes all of its parts."""
+    """The admin client, producer, limits and cache of one login. Closing the client closes them all."""
 
     def __init__(self, client: Client, names: Names, user: str, publishing: Shares) -> None:
         self.names, self.admin, self.receipts = names, client.admin(), Receipts(client)
@@ -61,7 +61,7 @@ class Caller:
         return self.names.stored("subscriptions", subscription)
 
     async def subscription(self, queue: str) -> Proto:
-        """Return a subscription. A change at another gateway may take CACHE_S to show."""
+        """Return a queue's subscription from a cache, which may be CACHE_S behind other gateways."""
         cache, now_s = self._cached, time.monotonic()
         until_s, found = cache.get(queue, (0.0, None))
         if now_s >= until_s:
@@ -72,5 +72,5 @@ class Caller:
         return found
 
     def forget_subscriptions(self) -> None:
-        """Replace the cache, so that descriptions in flight are stored in the discarded one."""
+        """Clear the cache by replacing it, so that a lookup in progress cannot add a stale entry."""
         self._cached = {}

@@ -22,9 +22,9 @@ from typing import Final, NamedTuple
 from streamlog.client import Binding, HeaderCondition
 
 FILTER_BYTES_MAX: Final = 256
-"""This is Google's limit."""
+"""The longest filter, as in Google's service."""
 ALTERNATIVES_MAX: Final = 64
-"""This is the number of bindings that a queue can have."""
+"""The most alternatives in an expanded filter, which is the limit on the bindings of a queue."""
 
 _WORD: Final = re.compile(r"[\w-]+")
 _STRING: Final = re.compile(r""""(?:[^"\\]|\\.)*"|'(?:[^'\\]|\\.)*'""", re.DOTALL)
@@ -35,7 +35,7 @@ _ESCAPED: Final = dict(zip("abfnrtv\\\"'?`", "\a\b\f\n\r\t\v\\\"'?`", strict=Tru
 
 
 class _Alternative(NamedTuple):
-    """An alternative matches if a condition of each choice holds, and no excluded one does."""
+    """One OR branch of a filter. It matches if each choice has a true condition, and no excluded does."""
 
     choices: tuple[tuple[HeaderCondition, ...], ...] = ()
     excluded: tuple[HeaderCondition, ...] = ()
@@ -62,7 +62,10 @@ def bindings_of(topic: str, text: str) -> list[Binding]:
 
 
 def _bindings(topic: str, alternative: _Alternative) -> Iterator[Binding]:
-    """Yield an alternative's bindings. Each has room for one choice, so the widest stays whole."""
+    """Yield the bindings for an alternative.
+
+    A binding has only one `any_of` list. The widest choice goes there, and the others are expanded.
+    """
     choices = sorted(alternative.choices, key=len)
     widest = choices.pop() if choices and len(choices[-1]) > 1 else ()
     for chosen in product(*choices):

@@ -15,7 +15,7 @@ from typing import Final
 OUTSTANDING_MAX: Final = 10_000
 CHECK_S_MIN: Final = 0.02
 CHECK_S_MAX: Final = 1.0
-"""The pause between two questions to the queue doubles up to this while they free nothing."""
+"""The longest pause between two lease checks. The pause doubles while checks find no ended lease."""
 
 
 class Window:

@@ -25,7 +25,7 @@ _HOW: Final = "Send a streamlog API key or a JWT, as the bearer token or as x-go
 
 
 class Clients:
-    """Holds the clients of all callers.
+    """Provides the cluster client for each Pub/Sub call.
 
     Args:
         connect: Returns a new client for a token. It gets None for the shared client.

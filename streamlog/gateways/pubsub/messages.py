@@ -17,7 +17,7 @@ TEXT_BYTES_MAX: Final = 1_024
 _TIME_MS_MAX: Final = 253_402_300_799_999
 """The end of the year 9999. Clients cannot read a later time."""
 _GOOGLES_NAMES: Final = {name: f"googclient_{name}" for name in ("traceparent", "tracestate")}
-"""W3C's headers for the trace context, with the attributes in which Google's clients have it."""
+"""The attribute that Google's clients use for each of W3C's trace context headers."""
 
 
 def message_id(partition: int, offset: int) -> str:
@@ -26,7 +26,7 @@ def message_id(partition: int, offset: int) -> str:
 
 
 def checked_headers(message: Proto) -> list[tuple[str, bytes]]:
-    """Return the headers of a message that may be published. Raises Refusal for any other.
+    """Validate a message, and return its attributes as record headers. Raises Refusal.
 
     A trace context of Google's clients is first copied to W3C's names in the message.
     """

@@ -23,7 +23,7 @@ _LENGTH_MAX: Final = {"topics": 249, "subscriptions": 200}
 
 @dataclass(frozen=True, slots=True)
 class Names:
-    """The names as a gateway with this default project sees them."""
+    """Maps Pub/Sub resource names to topics and queues and back, given the gateway's default project."""
 
     project: str
 

@@ -140,10 +140,10 @@ async def _described(caller: Caller, queue: str) -> Proto:
 
 @asynccontextmanager
 async def _retained(caller: Caller, topic: str, wanted_ms: int) -> AsyncIterator[None]:
-    """Make the topic keep messages as long as the subscription that the block stores asks.
+    """Raise the topic's retention to `wanted_ms`, before and after the block stores a subscription.
 
-    The step before the block makes an interrupted call keep too much, not too little. The step after
-    it repairs a concurrent change that could not see the subscription yet.
+    The first step makes an interrupted call keep too much rather than too little. The second repairs a
+    concurrent change that could not see the subscription yet.
     """
     await topics.extend_retention(caller, topic, wanted_ms)
     yield

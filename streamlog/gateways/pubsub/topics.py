@@ -37,11 +37,13 @@ PUBLISH_MESSAGES_MAX: Final = 1_000
 PUBLISH_BYTES_MAX: Final = 10_000_000
 _FRAMING_BYTES: Final = 256
 SMALL_BYTES: Final = KIB - _FRAMING_BYTES
-"""A message of this size fits into any topic. A larger one is compared with the topic's limit first,
-because the cluster would refuse only that message, and store the rest of its request.
+"""The largest message that fits into any topic.
+
+A larger one is compared with the topic's limit first, because the cluster would refuse only that
+message, and store the rest of its request.
 """
 RETENTION_MS_MIN: Final = 7 * DAY_MS
-"""Pub/Sub keeps a subscription's backlog this long by default, and here the topic holds it."""
+"""The least retention of a topic. It is Pub/Sub's default for the backlog, which the topic holds here."""
 _CONFIG: Final[dict[str, str | int]] = {
     "max.batch.bytes": 10 << 20,
     "message.timestamp.type": "append",  # A seek must not depend on the gateways' clocks.

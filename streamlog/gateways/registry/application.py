@@ -23,7 +23,7 @@ from streamlog.model.shares import Shares
 MEDIA_TYPE: Final = "application/vnd.schemaregistry.v1+json"
 CONNECTIONS_MAX: Final = 1_000
 BODY_BYTES_MAX: Final = 4 << 20
-"""A schema of 1 MiB grows when it is quoted in JSON."""
+"""The largest request body. It has room for a schema of 1 MiB, which grows when it is quoted in JSON."""
 HELD_BYTES_MAX: Final = 64 << 20
 """The limit for the bodies of all requests in progress, which users share."""
 

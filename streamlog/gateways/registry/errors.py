@@ -62,11 +62,11 @@ _HEADLINES: Final = {
     Code.INVALID_VERSION: "The specified version is not a valid version id.",
     Code.INVALID_COMPATIBILITY: "Invalid compatibility level.",
 }
-"""These messages begin with Confluent's words, because programs look for them."""
+"""Confluent's wording for some errors. Messages begin with it, because programs look for it."""
 
 
 class RestError(Exception):
-    """A refusal as the API reports it."""
+    """An error response of the REST API, with Confluent's error code."""
 
     def __init__(self, code: Code, message: str) -> None:
         if code in _HEADLINES:

@@ -72,7 +72,7 @@ def schema_of(fields: Mapping[str, Any]) -> SchemaDefinition:
 
 
 def has_content(value: object) -> bool:
-    """Return whether an optional field says anything. Clients send objects of empty fields."""
+    """Return whether an optional field has a real value. Clients send objects of empty fields."""
     return any(value.values()) if isinstance(value, dict) else bool(value)
 
 

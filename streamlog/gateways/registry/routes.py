@@ -249,7 +249,7 @@ async def _delete_mode(call: Call) -> object:
 
 
 Handler = Callable[[Call], Awaitable[object]]
-"""Returns the response's JSON. A string is a schema's text, which is sent as it is."""
+"""A function that returns a response's JSON. A string is a schema's text, which is sent unchanged."""
 _CONFIG: Final = {"GET": _get_config, "PUT": _set_config, "DELETE": _delete_config}
 _MODE: Final = {"GET": _get_mode, "PUT": _set_mode, "DELETE": _delete_mode}
 ROUTES: Final[Mapping[str, Mapping[str, Handler]]] = {

@@ -43,14 +43,17 @@ from streamlog.gateways.sqs.store import Store
 from streamlog.model.shares import ANONYMOUS, Shares
 
 BODY_BYTES_MAX: Final = 4 << 20
-"""A message of 1 MiB grows up to threefold in a form or in JSON."""
+"""The largest request body. A message of 1 MiB grows up to threefold in a form or in JSON."""
 HELD_BYTES_MAX: Final = 256 << 20
 """The limit for the bodies of all requests in progress, which users share."""
 SMALL_BODY_BYTES: Final = 16 << 10
-"""With a keys file, this much of each body is not counted. The connection limit bounds it."""
+"""The part of each body that is exempt from the memory limit if the gateway has a keys file.
+
+The limit on connections bounds the total of these parts.
+"""
 CONNECTIONS_MAX: Final = 4_096
 THREAD_BYTES: Final = 64 << 10
-"""A larger form is decoded off the event loop."""
+"""The size above which a form is decoded in a thread instead of on the event loop."""
 _REFUSALS: Final = (
     "IncompleteSignature",
     "InvalidClientTokenId",
@@ -116,7 +119,7 @@ class Application:
         # some connections must be left over, so that a new caller can be identified.
         self._requests = Shares(connections_max * 3 // 4 if keys.are_checked else connections_max)
         self.stopping = asyncio.Event()
-        """When it is set, long polls are answered at once."""
+        """Set when the gateway stops, so that long polls are answered at once."""
 
     async def aclose(self) -> None:
         """End the tasks that outlive calls."""

@@ -55,7 +55,7 @@ class Call:
         return f"{self.origin}/{ACCOUNT}/{name}"
 
     def queue_name(self) -> str:
-        """Return the name in QueueUrl, or else in the request's path."""
+        """Return the queue's name from the parameter QueueUrl, or else from the request's path."""
         if not (url := self.parameters.text("QueueUrl") or self.path.strip("/")):
             raise missing("QueueUrl")
         return url.rstrip("/").rpartition("/")[2]

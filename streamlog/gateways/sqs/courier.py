@@ -22,16 +22,16 @@ from streamlog.gateways.sqs.store import CACHE_S, Store
 from streamlog.gateways.sqs.subscription_labels import PROOFS_MAX, Subscription, subscriptions_of
 
 RETRY_S: Final = 1.0
-"""After a failure, new messages start no further attempt for this long."""
+"""The pause after a failed delivery, during which new messages start no further attempt."""
 _ADOPT: Final = "Call Subscribe again to become its owner."
 
 
 class Held(Exception):
-    """This gateway has no login under which it may deliver a subscription's messages."""
+    """Deliveries are blocked, because this gateway has no login that may make them."""
 
 
 class Courier:
-    """The state of one subscription's deliveries in one gateway."""
+    """Copies an SNS topic's messages to one subscription's queue, and tracks the position."""
 
     def __init__(self, keys: Keys, log: Log, topic: Resource, subscription: Subscription) -> None:
         self._keys, self._log = keys, log
@@ -40,7 +40,7 @@ class Courier:
         self.problem = ""
         """Why the last attempt failed. It is empty after a success."""
         self.denial = ""
-        """Why the owner may not store the position. Without that, deliveries would be repeated."""
+        """Why the owner may not store the position, or "". Deliveries stop, or they would repeat."""
         self.is_running = self.is_late = False
         self._retry_s, self._proven_claim = 0.0, ""
         self._progress = asyncio.Event()
@@ -52,7 +52,7 @@ class Courier:
         self.position = max(self.position, subscription.position)
 
     def aim_at(self, end_offset: int) -> bool:
-        """Ask for all messages below an offset. If this returns True, the caller must start `run`."""
+        """Request delivery of all messages below an offset. On True, the caller must start `run`."""
         self._goal = max(self._goal, end_offset)
         if self.is_running or self.position >= self._goal or time.monotonic() < self._retry_s:
             return False
@@ -65,7 +65,7 @@ class Courier:
             await self._progress.wait()
 
     async def run(self) -> None:
-        """Deliver until the goal is reached or something fails."""
+        """Deliver messages until the requested offset is reached or something fails."""
         try:
             while self.position < self._goal:
                 await self._deliver_next(await self.login())
@@ -99,9 +99,10 @@ class Courier:
         return stores[-1]
 
     async def unsaved_labels(self) -> Labels:
-        """Return the change that stores the position and signs with the owner's newest keys, if any.
+        """Return the labels that store the position and new proofs, or none if nothing changed.
 
-        Call `login` first, which checks that the owner has signed the subscription before.
+        The proofs are signed with the owner's newest keys. Call `login` first, which checks that the
+        owner has signed the subscription before.
         """
         saved = self.subscription
         proofs = saved.further_proofs
@@ -135,7 +136,7 @@ class Courier:
             raise
 
     async def _refresh(self, store: Store) -> None:
-        """Learn of changes that other gateways made, and give up if the subscription is gone."""
+        """Reload the subscription, which other gateways may have changed, and stop if it is gone."""
         topic = await store.find(SNS, self.topic.name, cached=True)
         is_same = topic and topic.description.created_at_ms == self.topic.description.created_at_ms
         if topic and is_same and (found := subscriptions_of(topic).get(self.subscription.id)):

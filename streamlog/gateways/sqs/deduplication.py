@@ -24,7 +24,7 @@ WINDOW_MS: Final = 300_000
 CLOCK_MARGIN_MS: Final = 60_000
 EARLIER_EPOCHS_MAX: Final = 5
 SCOPE_ATTRIBUTES: Final = ("DeduplicationScope", "FifoThroughputScope")
-"""The name of the scope for a queue, and for a topic."""
+"""The attributes that set the deduplication scope of a queue and of a topic."""
 _CURRENT: Final = "deduplication.epoch"
 _EARLIER: Final = "deduplication.earlier"
 _STORED_EPOCH: Final = re.compile(r"([0-9a-f]*),([01]),([0-9]{1,19}),([0-9]{1,19})")
@@ -85,5 +85,5 @@ def end_epoch(resource: Resource, end_offset: int, now_ms: int) -> Labels:
 
 
 def forget_ids() -> Labels:
-    """Return the labels that start a new epoch in which no earlier message counts."""
+    """Return the labels that start a new epoch, in which no earlier message is seen as a duplicate."""
     return {_CURRENT: token_hex(4), _EARLIER: None}

@@ -1,8 +1,8 @@
 """Keeps the subscriptions of all SNS topics up to date with their topics' logs (ADR 48).
 
-Publish hands its message to the couriers and waits briefly for them. In addition, every gateway sweeps
-the topics every few seconds. A sweep delivers what a stopped gateway left behind, tries held
-subscriptions again, and stores the couriers' positions in the topic's labels.
+Each subscription has a `Courier`. Publish wakes these and waits briefly for them. In addition, every
+gateway sweeps the topics every few seconds. A sweep delivers what a stopped gateway left behind,
+retries blocked subscriptions, and stores the delivery positions in the topic's labels.
 
 Invariant: nothing that happens to a subscription raises an error in Publish.
 """
@@ -38,7 +38,7 @@ USER_GAP_S: Final = 0.02
 SAVE_S: Final = 3.0
 """The time limit for storing positions."""
 FORGET_S: Final = 600.0
-"""The gateway forgets a topic that nobody has listed for this long, and rechecks an idle one."""
+"""The time after which an unlisted topic is dropped from memory, and an idle one is checked again."""
 _NO_OWNER: Final = (
     "The subscription has no owner, so each Publish delivers with the publisher's permissions, and"
     " concurrent messages may arrive out of order. Messages that a publisher may not send to the queue"
@@ -59,7 +59,7 @@ class _Topic:
 
 
 class FanOut:
-    """Runs the couriers of one gateway, one per subscription, and stores their positions."""
+    """Runs one gateway's deliveries from SNS topics to subscriptions, and stores their positions."""
 
     def __init__(self, keys: Keys, tasks: Tasks, log: Log) -> None:
         self._keys, self._tasks, self._log = keys, tasks, log
@@ -81,7 +81,7 @@ class FanOut:
                 each.is_late |= each.is_running and each.position < end_offset
 
     def changed(self, topic: Resource) -> None:
-        """Have the next sweep look at a topic, because a subscription may have a new owner."""
+        """Make the next sweep check a topic, because a subscription may have a new owner."""
         self._topic(topic).settled = None
 
     async def relies_on_publishers(self, topic: Resource, subscription: Subscription) -> bool:
@@ -102,7 +102,7 @@ class FanOut:
         return bool(stores) and await stores[-1].may_send(subscription.destinations)
 
     async def problem_of(self, topic: Resource, subscription: Subscription) -> str:
-        """Return why a subscription's messages are held or dropped, or an empty text."""
+        """Return why a subscription's messages are blocked or dropped, or "" if they are not."""
         if subscription.is_pending:
             return ""
         courier = self._courier(topic, subscription)
@@ -118,7 +118,10 @@ class FanOut:
             return str(error)
 
     async def sweep_forever(self) -> None:
-        """Sweep under each user's login, because the gateway has no login of its own."""
+        """Check all topics for undelivered messages periodically, until the task is cancelled.
+
+        It does so under each user's login, because the gateway has no login of its own.
+        """
         while True:
             for store in {each.user: each for each in await self._keys.logins()}.values():
                 if store not in self._sweeping:

@@ -42,9 +42,9 @@ class _Policy(NamedTuple):
 
 
 def compiled(text: str, *, on_body: bool) -> Test:
-    """Compile a policy to a test of a parsed body, or of `values_of` a message's attributes.
+    """Compile a filter policy to a predicate. Raises AwsError if the policy is invalid.
 
-    Raises AwsError if the policy is invalid.
+    The predicate takes a parsed body, or the result of `values_of` for a message's attributes.
     """
     policy = _policy(parse_json(text), on_body, level=1, depth=1)
     if policy.keys > KEYS_MAX:

@@ -36,7 +36,7 @@ def read_keys(path: Path) -> dict[str, str]:
 
 
 class Keys:
-    """The API keys of a keys file, and their stores. An invalid file raises ValueError.
+    """The API keys of a keys file, each with its cluster access. An invalid file raises ValueError.
 
     Without a file, every caller uses the gateway's own login.
     """
@@ -47,7 +47,7 @@ class Keys:
         self._stores: dict[str | None, Store] = {}
         self._identifying = asyncio.Lock()
         self.version = 0
-        """Rises whenever the result of `logins` may have gained a key."""
+        """A counter that rises whenever the result of `logins` may have gained a key."""
 
     @property
     def are_checked(self) -> bool:
@@ -85,7 +85,7 @@ class Keys:
         return [each for each in stores if each.user is not None]
 
     async def logins_of(self, owner: str) -> list[Store]:
-        """Return the stores that act for a principal.
+        """Return the stores whose login is the given principal.
 
         A gateway without keys has one login for all callers, which also acts where there is no owner.
         """

@@ -125,7 +125,7 @@ class _Move:
         raise AwsError("MessagesInFlight", why)
 
     async def _is_idle(self, *, has_newer: bool) -> bool:
-        """Return whether no old message can be hidden, after a receive that brought none.
+        """Return whether no old message can be in flight, after a receive that brought none.
 
         The queue delivers its oldest messages first, so those that wait behind a newer one are newer.
         """

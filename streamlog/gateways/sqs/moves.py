@@ -16,7 +16,7 @@ class Moves:
     def __init__(self) -> None:
         self.running = Shares(RUNNING_MAX)
         self.unsaved: dict[tuple[str, str], str] = {}
-        """Final reports by queue and task id, of tasks whose user was no longer allowed to store them."""
+        """The final reports that could not be stored in the cluster, by queue and task id."""
 
     def keep(self, queue: str, task_id: str, report: str) -> None:
         """Remember a final report, and forget the oldest one if there are too many."""

@@ -26,7 +26,7 @@ from streamlog.model.errors import Reason
 from streamlog.model.text import counted
 
 RECIPIENTS: Final = "Subscriptions"
-"""The system attribute with the tags of the subscriptions that get the message from the log."""
+"""The system attribute that lists the tags of the subscriptions that are to get a message."""
 TOPIC_ARN: Final = "TopicArn"
 _COPIED: Final = ("SenderId", "Subject", "MessageDeduplicationId")
 _TOO_LARGE: Final = (Reason.BATCH_TOO_LARGE.name, Reason.MESSAGE_TOO_LARGE.name)
@@ -34,7 +34,7 @@ _TOO_LARGE: Final = (Reason.BATCH_TOO_LARGE.name, Reason.MESSAGE_TOO_LARGE.name)
 
 @dataclass
 class Notification:
-    """A message as its topic has stored it."""
+    """A published message as it is stored in its SNS topic."""
 
     message: Message
     id: str
@@ -49,7 +49,7 @@ class Notification:
         return cls(found.message, found.id, record.offset, record.timestamp_ms, topic.is_fifo)
 
     def is_for(self, subscription: Subscription) -> bool:
-        """Return whether Publish chose this subscription."""
+        """Return whether Publish listed this subscription as a recipient of the message."""
         return subscription.tag in self.message.system.get(RECIPIENTS, "")
 
     def copy_id(self, subscription: Subscription) -> str:
@@ -64,7 +64,7 @@ class Notification:
 
     @cached_property
     def envelope(self) -> Message:
-        """The copy for any other subscription."""
+        """The copy in SNS's JSON envelope, for a subscription without RawMessageDelivery."""
         message = self.message
         attributes = {k: {"Type": v.type, "Value": v.text} for k, v in message.attributes.items()}
         published = datetime.fromtimestamp(0, UTC) + timedelta(milliseconds=self.published_ms)
@@ -147,7 +147,7 @@ async def destination_problem(store: Store, topic: Resource, subscription: Subsc
 
 
 def _titled(subscription: Subscription) -> list[tuple[str, str]]:
-    """Return the name of each destination, and what a message calls it."""
+    """Return the name of each destination queue, with a phrase that names it in error texts."""
     roles = zip(subscription.destinations, ("queue", "dead-letter queue"), strict=False)
     return [(name, f"{role} {name}") for name, role in roles]
 

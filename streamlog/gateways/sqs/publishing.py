@@ -37,9 +37,9 @@ from streamlog.gateways.sqs.subscription_labels import Subscription, subscriptio
 from streamlog.gateways.sqs.writer import Sent
 
 ATTRIBUTES_MAX: Final = 200
-"""The limit leaves room for system attributes, since a record has at most 255 headers."""
+"""The most attributes of a message. It leaves room for system attributes in a record's 255 headers."""
 THREAD_BYTES: Final = 16 << 10
-"""Larger requests are filtered in a thread, since each array element meets each condition."""
+"""The request size above which filters run in a thread, as they test every element of each array."""
 _ID: Final = "MessageDeduplicationId"
 
 

@@ -202,7 +202,7 @@ async def _retention_s(call: Call, queue: Resource) -> int:
 
 
 async def _follow_retention(call: Call, queue: Resource) -> None:
-    """Give the topic the queue's period, which a concurrent call may change again meanwhile."""
+    """Copy the queue's retention period to its topic, and repeat if a concurrent call changed it."""
     written_s = 0
     while latest := await call.store.describe(queue.stored_name):
         if (wanted_s := number(latest, _RETENTION)) == written_s:
@@ -211,7 +211,7 @@ async def _follow_retention(call: Call, queue: Resource) -> None:
 
 
 async def _not_due(call: Call, queue: Resource) -> int:
-    """Return about how many of the messages in a FIFO queue wait for the end of its delay."""
+    """Estimate how many messages of a FIFO queue are still waiting for the queue's delay to pass."""
     if not (queue.is_fifo and queue.delay_s and waiting(queue)):
         return 0
     try:

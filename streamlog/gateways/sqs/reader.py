@@ -15,7 +15,7 @@ CALLS_AT_ONCE: Final = 50
 READ_S: Final = 20
 READ_RECORDS: Final = 200
 READ_BYTES: Final = 1 << 20
-"""One read of a topic ends after READ_RECORDS records or about this many bytes."""
+"""The size after which one read of a topic ends, unless READ_RECORDS has ended it before."""
 LOOK_UP_S: Final = 5.0
 """The time limit for the end offsets of all topics, beyond which each is asked for separately."""
 
@@ -23,7 +23,10 @@ _Read = tuple[list[ConsumerRecord], int]
 
 
 class Reader:
-    """Every read is a new call, so the cluster checks the login's permissions each time."""
+    """Reads the records and offsets of the topics behind SQS queues and SNS topics.
+
+    Every read is a new call, so the cluster checks the login's permissions each time.
+    """
 
     def __init__(self, client: Client, admin: Admin) -> None:
         self._client, self._admin = client, admin

@@ -1,7 +1,6 @@
 """Implements ReceiveMessage, and the SQS actions that take its receipt handles.
 
-A handle is base64 of a CRC-32, the time of the receive in Unix milliseconds (8 bytes), and the
-queue's
+A handle is base64 of a CRC-32, the time of the receive in Unix milliseconds (8 bytes), and the queue's
 receipt. The checksum covers the queue's name too, so that a handle of another queue is refused.
 """
 
@@ -40,8 +39,9 @@ from streamlog.gateways.sqs.store import CACHE_S, Store
 EXPIRED_S: Final = 1.0
 """How long a receive continues past its wait time while it finds only expired messages."""
 SWEEP_MESSAGES: Final = 500
+"""How many messages are leased after an expired one, to drop the expired and release the rest."""
 SWEEP_LEASE_MS: Final = 10_000
-"""After an expired message, a sweep leases this many, drops the expired and releases the rest."""
+"""The lease on the messages that are being checked for expiry."""
 INSPECTION_LEASE_MS: Final = 10_000
 """The lease on the messages of a delayed FIFO queue while the gateway checks whether they are due."""
 
@@ -94,7 +94,7 @@ async def _keep_due(
 async def _unexpired(
     store: Store, queue: Resource, count: int, wait_s: float, lease_ms: int
 ) -> list[Received]:
-    """Receive messages, and drop those older than the retention period that the topic still has."""
+    """Receive messages, and drop those that are older than the queue's retention period."""
 
     async def take(count: int, wait_ms: int, lease_ms: int) -> tuple[list[Received], bool]:
         """Return the unexpired messages of one receive, and whether it got only expired ones."""

@@ -43,7 +43,7 @@ class Resource:
 
     @property
     def stored_name(self) -> str:
-        """The name of its queue and its topic in the cluster."""
+        """The name of the queue and the topic that store this resource in the cluster."""
         return self.description.name
 
     @property
@@ -53,7 +53,7 @@ class Resource:
 
     @property
     def is_fifo(self) -> bool:
-        """Whether it is a FIFO queue or topic."""
+        """Whether the resource is a FIFO queue or a FIFO topic."""
         return self.name.endswith(".fifo")
 
     @property
@@ -77,7 +77,7 @@ def topic_message_bytes(topic: Resource) -> int:
 
 
 def topic_binding(name: str) -> Binding:
-    """Return the binding for the queue of a new SNS topic. It passes no record."""
+    """Return the binding for the queue that holds a new SNS topic's labels. It matches no record."""
     return Binding(stored_name(SNS, name), all_of=_GUARD, none_of=_GUARD)
 
 

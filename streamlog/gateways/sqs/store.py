@@ -45,7 +45,7 @@ FILTERS_MAX: Final = 1_024
 POLLS_MAX: Final = 900
 """The most long polls per client. A connection carries 1,000 calls, and further ones wait."""
 REFUSED_KEY_S: Final = 60.0
-"""The gateway does not use a refused key on its own for this long."""
+"""How long the gateway's background work avoids a key that the cluster has refused."""
 _CHANGING: Final = "changing_ms"
 """The label that tells all gateways not to cache a description, because it is about to change."""
 _CHANGING_MS: Final = 60_000
@@ -58,7 +58,7 @@ T = TypeVar("T")
 
 
 class Store:
-    """The cluster as one API key sees it. A store has its own clients, which `connect` creates."""
+    """Accesses the cluster with one API key. It has its own clients, which `connect` creates."""
 
     def __init__(self, connect: Callable[[], Client], secret: str | None) -> None:
         self._secret = secret
@@ -68,7 +68,7 @@ class Store:
         self.deliveries = asyncio.Semaphore(CALLS_AT_ONCE)
         """Bounds the subscriptions that are served at the same time, and so their memory."""
         self.compiled_filter = lru_cache(FILTERS_MAX)(filter_policy.compiled)
-        """Each key has its own caches, so that no user can empty those of another."""
+        """Compiles filter policies with a cache per key, so that no user can evict another's entries."""
         self._thread = asyncio.Lock()
         self._may_send: dict[str, tuple[float, bool]] = {}
         self._connect, self._client = connect, (client := connect())
@@ -101,7 +101,7 @@ class Store:
         return self.user
 
     def forget_user(self) -> None:
-        """Note that the cluster has refused the login."""
+        """Record that the cluster has refused the login, and pause its use in background work."""
         self.user, self.refused_until_s = None, time.monotonic() + REFUSED_KEY_S
 
     def sign(self, claim: str) -> str:
@@ -165,7 +165,7 @@ class Store:
         return resource
 
     def _changed(self) -> None:
-        """Replace the cache, so that descriptions in flight are stored in the discarded one."""
+        """Clear the cache by replacing it, so that a lookup in progress cannot add a stale entry."""
         self._cached = {}
 
     async def names(self, service: str, prefix: str = "") -> list[str]:
@@ -221,7 +221,10 @@ class Store:
             self._changed()
 
     async def stop_caching(self, resource: Resource) -> Labels:
-        """Make the next change count at all gateways at once. Return labels to add to that change."""
+        """Make all gateways stop caching the resource, so that its next change applies at once.
+
+        Return the labels that this change must include, which allow caching again.
+        """
         await self.alter(resource, {_CHANGING: str(now_ms())})
         await asyncio.sleep(CACHE_S)
         return {_CHANGING: None}

@@ -37,7 +37,7 @@ _OFFSET_MAX: Final = 10**18 - 1
 
 @dataclass(frozen=True, slots=True)
 class Subscription:
-    """One subscription of a topic."""
+    """One subscription of an SNS topic."""
 
     id: str
     fields: Mapping[str, str]
@@ -47,7 +47,7 @@ class Subscription:
     proof: str = ""
     further_proofs: tuple[str, ...] = ()
     position: int = 0
-    """No message below this offset of the topic needs to be delivered."""
+    """The offset in the topic below which no message needs to be delivered."""
 
     @property
     def tag(self) -> str:
@@ -56,7 +56,7 @@ class Subscription:
 
     @property
     def is_pending(self) -> bool:
-        """Whether it waits for a confirmation, and so gets no messages."""
+        """Whether the subscription waits for a confirmation, and so gets no messages."""
         return self.fields["Protocol"] != SQS
 
     @property
@@ -73,7 +73,7 @@ class Subscription:
         return [] if self.is_pending else list(filter(None, names))
 
     def claim(self, topic: Resource) -> str:
-        """Return the text that a proof signs. It says who has which topic delivered to where."""
+        """Return the text that a proof signs, which names the topic, destinations and owner."""
         parts = topic.stored_name, str(topic.description.created_at_ms), self.id, *self.destinations
         return " ".join(("streamlog-sns-subscription", *parts, "for", self.owner))
 
@@ -92,7 +92,7 @@ class Subscription:
         return {_DELIVERED + self.tag: f"{self.position:012d}{_stamp(topic)}{proofs}"}
 
     def labels(self, topic: Resource) -> Labels:
-        """Return all labels that store it."""
+        """Return all labels that store the subscription."""
         return {
             **self.field_labels(self.fields),
             **self.owner_label(),
@@ -136,7 +136,7 @@ def masked_endpoints(topic: Resource) -> Labels:
 
 
 def _stamp(topic: Resource) -> str:
-    """Keep a position that is stored late from counting in a new topic of the same name."""
+    """Return a suffix that ties a stored position to this topic, and not to a later one of its name."""
     return f"@{topic.description.created_at_ms % (1 << 24):06x}"
 
 

@@ -40,7 +40,10 @@ PENDING: Final = ("http", "https", "email", "email-json")
 """Protocols whose subscriptions wait for a confirmation, for which the gateway never asks."""
 LARGE_TOPIC_SUBSCRIPTIONS_MAX: Final = 100
 LABEL_BYTES: Final = 48 << 10
-"""The room for a topic's labels that one user may fill. With its reserve, it fits a definition."""
+"""The most bytes of a topic's labels that one user may fill.
+
+Together with the reserve for other users, this fits into a queue's definition.
+"""
 _FIELDS: Final = ("Protocol", "Endpoint", *attributes.SUBSCRIPTION)
 
 
@@ -122,7 +125,10 @@ async def _owned_by_caller(call: Call, topic: Resource, subscription: Subscripti
 
 
 def _ownership_labels(topic: Resource, subscription: Subscription) -> Labels:
-    """The proof covers the RedrivePolicy, so the two are always written together."""
+    """Return the labels for the owner, the position and the RedrivePolicy.
+
+    The proof covers the RedrivePolicy, so the two are always written together.
+    """
     redrive = subscription.field_labels(["RedrivePolicy"])
     return {**redrive, **subscription.owner_label(), **subscription.progress_label(topic)}
 

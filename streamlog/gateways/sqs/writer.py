@@ -28,7 +28,10 @@ class Sent(NamedTuple):
 
 
 class Writer:
-    """Stores messages. It returns errors, because each message of a batch has its own outcome."""
+    """Stores messages in SQS queues and SNS topics.
+
+    Its methods return errors instead of raising them, because each message has its own outcome.
+    """
 
     def __init__(self, client: Client) -> None:
         self._client = client

@@ -124,6 +124,7 @@ async def _suggesting_json(
 
 
 def _fields(values: Values) -> str:
+    """Return the Arrow schema of the values in hexadecimal, as a checkpoint stores it."""
     schema = values if isinstance(values, pa.Schema) else Layout(values, False).schema
     return bytes(schema.serialize()).hex()
 
@@ -184,6 +185,7 @@ async def _append(
 async def _convert(
     partial: PartialExport, schema: pa.Schema, records: int, reporter: Reporter
 ) -> None:
+    """Convert the exported Arrow streams into the Parquet file."""
     groups, written = row_groups(partial.data), 0
     try:
         with (

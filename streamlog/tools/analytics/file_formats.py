@@ -51,7 +51,7 @@ def encode(batch: pa.RecordBatch, file_format: str, *, is_first: bool) -> bytes:
 
 
 def row_groups(streams: Path) -> Iterator[pa.Table]:
-    """Yield what `encode` wrote for Parquet, as tables of about ROW_GROUP_BYTES."""
+    """Read the Arrow streams that `encode` wrote, and yield them as tables of about ROW_GROUP_BYTES."""
     with pa.OSFile(str(streams)) as file:
         while file.tell() < file.size():
             parts, size_bytes = [], 0

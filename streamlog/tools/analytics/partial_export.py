@@ -31,10 +31,10 @@ _START_OVER: Final = "--start-over discards it"
 
 @dataclass(slots=True)
 class Checkpoint:
-    """A checkpoint records how far an export has come."""
+    """The saved progress of an export, from which an interrupted export resumes."""
 
     request: str
-    """The arguments that decide what is in the file."""
+    """The command's arguments that determine the file's content. A resumed export must have the same."""
     splits: list[Split]
     """The offsets that are left to read."""
     fields: str

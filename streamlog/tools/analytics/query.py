@@ -33,20 +33,20 @@ _CATALOG_NAMES: Final = re.compile(
     r"\b(show|describe|desc)\s+tables\b|\bshow_tables\b|\binformation_schema\W+tables\b",
     re.IGNORECASE,
 )
-"""These list the names of tables only."""
+"""Matches the SQL statements that list only the names of tables."""
 _CATALOG_COLUMNS: Final = re.compile(
     r"(^|\(|\*/|\n)\s*(show|describe|desc)(\s+all(\s+tables)?)?\s*(;|\)|--|\Z)"
     r"|\b(show_tables_expanded|information_schema(?!\W+tables\b)|duckdb_(tables|views|columns)"
     r"|sqlite_(master|schema)|pg_(catalog|tables|class|attribute))\b",
     re.IGNORECASE,
 )
-"""These may list their columns too."""
+"""Matches the SQL statements that may also list the columns of tables."""
 ROWS_AT_ONCE: Final = 10_000
 """The number of rows that are printed at a time. A table's columns are aligned within them."""
 SAMPLE_RECORDS: Final = 1_000
-"""A list of all tables takes a topic's fields from this many of each partition's last records."""
+"""How many of each partition's last records are sampled to list a topic's columns."""
 _SILENT: Final = (duckdb.StatementType.SET, duckdb.StatementType.CREATE)
-"""These statements prepare a query, so their "Success" is not printed."""
+"""The statement types that only prepare a query, so that their "Success" is not printed."""
 _SETTINGS: Final = {
     "autoinstall_known_extensions": False,
     "autoload_known_extensions": False,
@@ -58,7 +58,7 @@ _PLAIN: Final = Layout("bytes", keep_invalid=False).schema
 
 Row = Sequence[str | None]
 PrintRows = Callable[[Sequence[str], Sequence[Row], bool], None]
-"""It takes the names of the columns, some rows, and whether they are the result's first."""
+"""A callback that gets the column names, some rows, and whether these are the result's first rows."""
 Batches = AsyncGenerator[pa.RecordBatch, None]
 
 
@@ -90,6 +90,8 @@ class _Table:
 
 
 class _Query:
+    """One run of SQL text, which registers topics as DuckDB tables when its statements need them."""
+
     def __init__(
         self, source: Source, client: Client, database: duckdb.DuckDBPyConnection, sql: str
     ) -> None:
@@ -133,8 +135,9 @@ class _Query:
         return statements
 
     async def _bind(self, statement: duckdb.Statement) -> duckdb.DuckDBPyRelation | None:
-        """Return a statement's relation, after registering its topics. Other statements than
-        queries run now.
+        """Register the topics that a statement needs, and return its relation.
+
+        A statement that is not a query is executed immediately.
         """
         while True:
             try:
@@ -174,7 +177,7 @@ class _Query:
         return re.search(pattern, self._sql, re.IGNORECASE) is not None
 
     async def _add_all_topics(self) -> None:
-        """Give each topic that the user may see a place in DuckDB's catalog.
+        """Add a table to DuckDB's catalog for each topic that the user may see.
 
         A topic that the SQL does not mention cannot be scanned, so it becomes an empty table.
         """

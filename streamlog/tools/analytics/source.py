@@ -22,7 +22,7 @@ STATUS_EVERY_S: Final = 1.0
 
 @dataclass(frozen=True, slots=True)
 class Source:
-    """A source is a cluster, the range to read from it, and the form of the values."""
+    """The input of an export or a query: a cluster, the range to read, and the form of the values."""
 
     new_client: Callable[[], Client]
     range: Range
@@ -32,13 +32,15 @@ class Source:
 
     @property
     def needs_first_pass(self) -> bool:
-        """Whether the columns depend on the records."""
+        """Whether the records must be read once beforehand, to find the columns."""
         return self.values in ("json", "schema")
 
     @asynccontextmanager
     async def connect(self) -> AsyncIterator[Client]:
-        """Yield a client. An InvalidValue becomes a CommandFailed that names the options to avoid
-        it. A field that gets no column becomes a note.
+        """Yield a connected client, and translate decoding problems for the user.
+
+        An InvalidValue becomes a CommandFailed that names the options that avoid it. A field that gets
+        no column is reported in a note.
         """
         loop = asyncio.get_running_loop()
 

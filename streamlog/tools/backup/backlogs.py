@@ -44,7 +44,7 @@ class SavedBacklogs:
         self._records = lru_cache(CACHED_BATCHES)(self._decoded)
 
     def add(self, partition: int, frames: bytes) -> None:
-        """Take the next frames. Raises OSError."""
+        """Write the next saved frames of a partition to the temporary file. Raises OSError."""
         for at, header in iterate_frames(frames):
             if header.record_count and not header.control:
                 place = self._file.tell()
@@ -53,7 +53,7 @@ class SavedBacklogs:
         self._file.flush()
 
     def filled(self, piece: SavedPiece) -> SavedPiece:
-        """Return a piece with the messages of its chunk, if it has one."""
+        """Return a piece of hub state with its chunk's messages filled in, if the piece has a chunk."""
         if not piece.HasField("chunk"):
             return piece
         filled = SavedPiece(chunk={}, number=piece.number, copies=piece.copies)
@@ -80,7 +80,7 @@ class SavedBacklogs:
 async def saved_backlogs(
     repository: Repository, topics: Sequence[SavedTopic]
 ) -> AsyncIterator[SavedBacklogs]:
-    """Read the result of `needed_topics`. Raises CommandFailed or StoreFailed."""
+    """Download the topics that `needed_topics` returned. Raises CommandFailed or StoreFailed."""
     with tempfile.SpooledTemporaryFile(1 << 20) as file:
         backlogs = SavedBacklogs(file)
         partitions = [each for topic in topics for each in enumerate(topic.partitions)]

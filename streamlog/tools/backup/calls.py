@@ -19,7 +19,7 @@ from streamlog.client.errors import from_wire, rejected
 from streamlog.model.errors import Reason
 
 CUT_TIMEOUT_MS: Final = 300_000
-"""A cut asks every partition, which takes a while in a large cluster."""
+"""The timeout for taking a cut, which queries every partition and so is slow in a large cluster."""
 CUT_RETRY_MS: Final = 250
 
 _FramesT = TypeVar("_FramesT", pb.ReadFramesResponse, pb.RestoreFramesResponse)
@@ -28,7 +28,7 @@ _ResponseT = TypeVar("_ResponseT", bound=Message)
 
 @dataclass(frozen=True, slots=True)
 class Cut:
-    """A consistent moment of a cluster. `streamlog.backup.cuts` says what that means."""
+    """A consistent point-in-time view of a cluster, as `streamlog.backup.cuts` defines it."""
 
     cluster_id: str
     cut_id: int
@@ -38,14 +38,14 @@ class Cut:
     """The serialized State of each source whose version the caller did not know."""
 
     def state(self, *sources: str) -> State:
-        """Return the joined state of some sources."""
+        """Return the merged state of the named sources, such as "topics" or a coordinator's partition."""
         return State.FromString(
             b"".join(page for each in sources for page in self.pages.get(each, ()))
         )
 
 
 class Calls:
-    """A connection to one cluster. The methods raise ClientError."""
+    """Sends the requests of a backup or a restore to one cluster. The methods raise ClientError."""
 
     def __init__(self, metadata: ClusterMetadata) -> None:
         self._metadata, self._leaders = metadata, LeaderCalls(metadata)
@@ -54,7 +54,7 @@ class Calls:
         """The reason why a cut or a call to a leader is being retried."""
 
     async def cut(self, excluded: Sequence[str], known: Mapping[str, str], hold_id: int = 0) -> Cut:
-        """Take a cut, and read the sources that have another version than in `known`."""
+        """Take a cut, and download the state of each source whose version is not the `known` one."""
         request = pb.TakeCutRequest(excluded=excluded, known=known, hold_id=hold_id)
         await self._metadata.refresh()
         retries = RetryBudget(self.environment, self._metadata.policy.total_timeout_ms)
@@ -65,7 +65,7 @@ class Calls:
                     cut = await connection.watch.wait(self._cut_at(connection, request))
                 except ClientError as error:
                     self.trouble = error
-                    # An attempt may have paused commits, so they get as much time again.
+                    # An attempt may have paused commits, so wait as long before the next one.
                     pause_ms = max(CUT_RETRY_MS, min(began_ms - retries.remaining_ms, 5_000))
                     if not (error.retriable and await retries.pause(pause_ms)):
                         raise

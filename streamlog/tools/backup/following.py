@@ -13,7 +13,7 @@ from streamlog.tools.backup.housekeeping import Catalog
 from streamlog.tools.backup.saving import Saved, Saver
 
 REGULAR_S: Final = 3_600.0
-"""One backup in this time is kept like any other. The rest are interim ones."""
+"""The interval between regular backups. The backups in between are interim, and are soon pruned."""
 PRUNE_S: Final = 300.0
 
 
@@ -24,9 +24,10 @@ async def follow(
     keep_ms: int | None,
     report: Callable[[Saved | Exception], None],
 ) -> NoReturn:
-    """Make backups after a regular one until the task is cancelled, and report each attempt.
+    """Make a backup at each interval until the task is cancelled, and report each attempt.
 
-    An outage of the cluster or the store is waited out. Any other failure is raised.
+    The caller has just made a regular backup. An outage of the cluster or the store is waited out.
+    Any other failure is raised.
     """
     now_s = asyncio.get_running_loop().time
     began_s = regular_s = now_s()

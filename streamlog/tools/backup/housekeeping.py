@@ -33,10 +33,10 @@ from streamlog.tools.concurrency import for_each
 
 LOCKS, HOLDS = "locks", "holds"
 LOCK_MS: Final = 60_000
-"""A lock that was not renewed for this long is that of a process that has died."""
+"""A lock expires if it is not renewed for this long, because its process has died."""
 RENEW_S: Final = 10.0
 WATCH_S: Final = 2.0
-"""How often a process that waits for another one's lock looks at it."""
+"""How often a waiting process checks another process's lock."""
 HOLD_MS: Final = 7 * DAY_MS
 """An interrupted restore keeps its backup from being removed for this long."""
 
@@ -45,7 +45,10 @@ HOLD_MS: Final = 7 * DAY_MS
 async def locked(
     store: ObjectStore, token: str, holder: str, note: Callable[[str], None]
 ) -> AsyncIterator[None]:
-    """Be the only writer during the block. `token` is random, and `holder` describes this process."""
+    """Hold the write lock of a backup location during the block.
+
+    `token` is random, and `holder` describes this process.
+    """
     name, content, writing = f"{LOCKS}/{token}", holder.encode(), asyncio.Lock()
 
     async def renew() -> None:
@@ -133,12 +136,12 @@ class Summary:
 
     backup: int
     kind: str
-    """This is "regular", "interim" or "damaged"."""
+    """One of "regular", "interim" and "damaged"."""
     taken_at_ms: int = 0
     topics: int = 0
     records: int = 0
     size_bytes: int = 0
-    """The size of everything that it needs, including what it shares with other backups."""
+    """The size of all data that the backup needs, including data that it shares with other backups."""
     cluster_id: str = ""
 
     @classmethod
@@ -158,7 +161,7 @@ class Summary:
 
 
 class Catalog:
-    """Lists and prunes the backups at a location, and remembers what it has read there."""
+    """Lists and prunes the backups at a location, and caches the summaries of their manifests."""
 
     def __init__(self, repository: Repository) -> None:
         self._repository, self._store = repository, repository.store
@@ -199,6 +202,7 @@ class Catalog:
         return removed
 
     async def _holds(self, now_ms: int) -> list[int]:
+        """Return the numbers of the backups that readers hold, and delete the expired holds."""
         numbers = []
         for each in await self._store.objects(HOLDS):
             if found := re.match(rf"{HOLDS}/([0-9]{{12}})-", each.name):

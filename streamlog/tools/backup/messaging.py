@@ -53,7 +53,7 @@ class SavedCatalog:
         self._queues = {each.stored_name: each for each in self._entries if isinstance(each, Queue)}
         stored = {*self._topics, *(each.head.name for each in saved.queues)}
         self.unused = {name for name, each in self._queues.items() if not each.forward_to} - stored
-        """The names that the topics of queues would have had, if those had ever had a message."""
+        """The topic names of the stored queues that never had a message, and so have no topic."""
 
     def leftover_topics(self) -> set[str]:
         """Return the saved topics whose queues had been deleted."""
@@ -62,7 +62,7 @@ class SavedCatalog:
         )
 
     def is_leftover(self, native: QueueChange) -> bool:
-        """Return whether a native queue served a stored queue that the backup has no messages of."""
+        """Return whether a native queue belongs to a stored queue whose messages the backup lacks."""
         name = native.head.name
         if queue := self._queues.get(name):
             return _topic_of(queue) not in self._topics
@@ -87,7 +87,7 @@ class SavedCatalog:
         ]
 
     def _all(self, restored: Collection[str]) -> list[Entry]:
-        """Choose all but the queues of excluded topics. A queue without a saved topic begins empty."""
+        """Choose all entries except queues of excluded topics. A queue without a saved topic is empty."""
         known = {*self._topics, *self.unused}
         return [
             each
@@ -98,7 +98,7 @@ class SavedCatalog:
         ]
 
     def _of_topics(self, restored: Collection[str]) -> list[Entry]:
-        """Choose the queues of these topics, the bindings around them, and what those depend on."""
+        """Choose the queues of the restored topics, their bindings, and the entries that both need."""
         queues = [each for each in self._queues.values() if _topic_of(each) in restored]
         names = {each[:2] for each in queues}
         fed = {

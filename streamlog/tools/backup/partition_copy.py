@@ -27,7 +27,7 @@ CHUNK_BYTES: Final = 8 << 20
 JOINED_CHUNKS: Final = 16
 """This many small chunks of similar size are copied again as one, which keeps manifests short."""
 BLOAT_MAX: Final = 3
-"""The copy of a compacted partition begins again when it is this many times as large as the original."""
+"""A compacted partition is copied from scratch when its copy exceeds its size by this factor."""
 
 Counted = Callable[[int, int, int], None]
 """A callback for progress, which gets numbers of offsets, records and bytes."""
@@ -36,7 +36,7 @@ Counted = Callable[[int, int, int], None]
 def still_valid(
     saved: SavedPartition, before: Bounds, now: Bounds, *, compacts: bool
 ) -> SavedPartition:
-    """Return the part of a copy for an earlier cut that the copy for a later cut continues."""
+    """Return the part of an earlier backup's partition copy that a backup at a later cut can reuse."""
     size_bytes = sum(each.part.length for each in saved.chunks)
     is_bloated = compacts and size_bytes > BLOAT_MAX * now.size_bytes + CHUNK_BYTES
     if is_bloated or before.recovery_epoch != now.recovery_epoch:
@@ -51,7 +51,10 @@ def still_valid(
 
 
 def _first_to_join(chunks: Sequence[Chunk]) -> int:
-    """Return the index from which to copy again. Each time, the joined chunk is much larger than any."""
+    """Return the index of the first trailing small chunk to copy again as part of one larger chunk.
+
+    Chunks are joined only if the result is much larger than each of them.
+    """
     first, total_bytes, largest_bytes = len(chunks), 0, 0
     for index in reversed(range(len(chunks))):
         if (size_bytes := chunks[index].part.length) > CHUNK_BYTES // 4:
@@ -63,7 +66,10 @@ def _first_to_join(chunks: Sequence[Chunk]) -> int:
 
 
 class PartitionCopy:
-    """Appends chunks to `saved`, which is a valid beginning for a later cut at every moment."""
+    """Copies one partition into a backup, by appending chunks to `saved`.
+
+    Invariant: at every moment, a copy for a later cut can continue from `saved`.
+    """
 
     def __init__(self, topic: Topic, number: int, saved: SavedPartition) -> None:
         self.topic, self.number, self._saved = topic, number, saved
@@ -75,11 +81,11 @@ class PartitionCopy:
 
     @property
     def offsets_left(self) -> int:
-        """The number of offsets up to the cut."""
+        """The number of offsets that remain to be copied before the cut."""
         return self._bounds.end - self._chunk.end
 
     async def run(self, calls: Calls, writer: PartWriter, counted: Counted) -> bool:
-        """Copy as much as is valid. Return False if the copy needs a later cut."""
+        """Copy the partition up to the cut. Return False if it stopped early and needs a later cut."""
         saved, end, fits = self._saved, self._bounds.end, True
         request = ReadFramesRequest(
             topic_id=self.topic.topic_id, partition=self.number, bounds=self._bounds

@@ -1,4 +1,4 @@
-"""Lets a backup or a restore outlast a store that is overloaded, or briefly away."""
+"""Retries the requests of a backup or a restore while the store is overloaded or unreachable."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import Final, TypeVar
 from streamlog.model.object_store import ObjectStore, StoredObject, StoreUnavailable
 
 PATIENCE_S: Final = 120.0
-"""S3 answers 503 while it scales up to a higher rate, and it does that gradually."""
+"""How long a request is retried. S3 answers 503 while it gradually scales up to a higher rate."""
 PAUSE_S_MAX: Final = 8.0
 
 _ResultT = TypeVar("_ResultT")

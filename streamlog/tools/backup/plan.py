@@ -50,7 +50,7 @@ RETENTION_SHARE: Final = 0.1
 
 @dataclass(frozen=True, slots=True)
 class Choice:
-    """A choice says which parts of a backup to restore, and with which changes."""
+    """The options of a restore: which parts of a backup to restore, and with which changes."""
 
     topics: Sequence[str] = ()
     """Names or shell patterns. If there are none, all topics are restored."""
@@ -60,9 +60,9 @@ class Choice:
     replication_factor: int | None = None
     keep_retention: bool = False
     settings: Mapping[str, str] = field(default_factory=dict)
-    """These replace the saved settings of every restored topic."""
+    """The settings that replace the saved ones in every restored topic."""
     ignores_schemas: bool = False
-    """Whether the user accepts that the schema ids in the records mean something else here."""
+    """Whether the user accepts that the records' schema ids may name other schemas in this cluster."""
 
     def includes(self, topic: str) -> bool:
         """Return whether the patterns choose a topic."""
@@ -79,9 +79,9 @@ class PlannedTopic:
     settings: dict[str, str]
     replication_factor: int
     topic_id: int
-    """Its id in the cluster, or 0 until it has been created."""
+    """The topic's id in the cluster, or 0 until the topic has been created."""
     chosen: Mapping[str, str]
-    """The user gave these settings, so a resumed restore applies them again."""
+    """The settings that the user gave, which a resumed restore applies again."""
 
 
 @dataclass(slots=True)
@@ -91,14 +91,14 @@ class Plan:
     manifest: Manifest
     topics: list[PlannedTopic] = field(default_factory=list)
     state: State = field(default_factory=State)
-    """It still has the topic ids of the backup."""
+    """The state to restore besides the records. It still has the backup's topic ids."""
     present_ids: dict[int, int] = field(default_factory=dict)
     """The ids in the cluster of the backup's topics that need no restoring, by their saved ids."""
     notes: list[str] = field(default_factory=list)
 
     @property
     def is_resumed(self) -> bool:
-        """Whether an interrupted restore has begun this work. Ask before the plan is carried out."""
+        """Whether the plan continues an interrupted restore. It is valid only before the plan runs."""
         return any(each.topic_id for each in self.topics)
 
 
@@ -173,7 +173,10 @@ def _plan_topics(
 
 
 def _settings(saved: SavedTopic, choice: Choice) -> dict[str, str]:
-    """Return a topic's settings, without the declarations of Kafka's clients that would undo a choice."""
+    """Return a topic's saved settings with the user's overrides applied.
+
+    A value that a Kafka client declared for an overridden key is dropped, as it would undo the override.
+    """
     kept = {
         key: text
         for key, text in saved.topic.settings.items()
@@ -282,7 +285,7 @@ def _plan_hub(plan: Plan, saved: State, present: State, users: set[str]) -> None
             return piece.session.vhost, piece.session.user, piece.session.client_id
         return piece.retained.vhost, piece.retained.key
 
-    # An interrupted restore may have left a session without its guest.
+    # A restored session is sent again, as an interruption may have cost its shared subscriptions.
     existing = {key_of(e) for e in merged(present.hub) if e.session.guest_key != RESTORED_KEY}
     unknown = set[str]()
     for piece in merged(saved.hub):
@@ -314,7 +317,10 @@ def _plan_hub(plan: Plan, saved: State, present: State, users: set[str]) -> None
 
 
 def _plan_schemas(plan: Plan, saved: State, present: State, *, restores: bool) -> None:
-    """Add the schemas, or else check those that the topics' records probably name by their ids."""
+    """Add the saved schemas to the plan, or else check that the cluster has the ones the topics use.
+
+    The records name schemas by id, so the topics' subjects are taken as the schemas that they use.
+    """
     registry = RegistryMachine().restore(
         b"".join(each.SerializeToString() for each in present.schemas)
     )
@@ -340,7 +346,10 @@ def _plan_schemas(plan: Plan, saved: State, present: State, *, restores: bool) -
 
 
 def _plan_access(plan: Plan, saved: State, present: State) -> None:
-    """Add the missing entries. Denials come before the ACLs that allow, in case of an interruption."""
+    """Add the users, ACLs and quotas that the cluster lacks.
+
+    Denials come before the ACLs that allow, in case the restore is interrupted.
+    """
     existing = {each.key: each for each in entries_from_proto(present.access)}
     missing, differing = [], []
     for message, entry in zip(saved.access, entries_from_proto(saved.access), strict=True):

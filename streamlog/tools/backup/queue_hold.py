@@ -18,7 +18,10 @@ CALL_S: Final = 5.0
 
 @dataclass(slots=True)
 class QueueHold:
-    """The hold of one backup. A cut with its id begins it, if the cluster has a messaging catalog."""
+    """A backup's request that stored queues keep their messages until it has copied them.
+
+    The hold begins with a cut that carries its id, if the cluster has a messaging catalog.
+    """
 
     hold_id: int
     has_begun: bool = False

@@ -16,7 +16,7 @@ from streamlog.queues.v1.queues_pb2 import QueueChange
 
 
 def pieces_of(state: State, ids: Mapping[int, int]) -> Iterator[State]:
-    """Yield the pieces for RestoreState in an order in which they can be stored, but not the hub's."""
+    """Yield the pieces for RestoreState requests, in dependency order. The hub's state is left out."""
     yield from (State(erasures=[each]) for each in state.erasures)
     yield from _schemas(state)
     for group in map(deepcopy, state.groups):

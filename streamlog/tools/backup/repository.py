@@ -33,7 +33,7 @@ from streamlog.model.object_store import (
 FORMAT_VERSION: Final = 1
 MANIFESTS, DATA, UNFINISHED = "backups", "data", "unfinished"
 PACKED_BYTES_MAX: Final = 1 << 20
-"""Smaller parts share an object, because a store charges for each request."""
+"""Parts up to this size are packed into a shared object, because a store charges for each request."""
 PACK_BYTES: Final = 4 << 20
 _MAGIC: Final = b"streamlog backup\n"
 
@@ -64,9 +64,9 @@ def parts_of(manifest: Manifest) -> Iterator[tuple[Part, str]]:
 
 
 async def create_object(store: ObjectStore, name: str, content: bytes) -> bool:
-    """Write an object unless there is one, and return True.
+    """Write an object unless it exists, and return whether the store supports exclusive writes.
 
-    If the store has no exclusive writes, write the object regardless, and return False.
+    If the store does not, the object is written regardless.
     """
     try:
         with suppress(ObjectExists):  # A retry may have met its own first attempt.
@@ -113,18 +113,18 @@ class Repository:
         return None
 
     async def unfinished(self, number: int) -> Manifest | None:
-        """Return what an interrupted run has saved of the backup with this number."""
+        """Return the partial manifest that an interrupted run saved for this backup number, if any."""
         with suppress(ObjectMissing, Damaged):
             if (found := await self._load(UNFINISHED)).number == number:
                 return found
         return None
 
     async def note_progress(self, manifest: Manifest) -> None:
-        """Store the result of `unfinished`."""
+        """Store the partial manifest of a running backup, so that it can resume if interrupted."""
         await self.store.put(UNFINISHED, _encoded(manifest))
 
     async def commit(self, manifest: Manifest) -> None:
-        """Make a backup exist, unless another process has made one since its predecessor."""
+        """Store a backup's manifest. Raises CommandFailed if another process made a backup meanwhile."""
         name, content = manifest_name(manifest.number), _encoded(manifest)
         if max(await self.numbers(), default=0) == manifest.number - 1:
             await create_object(self.store, name, content)
@@ -146,7 +146,7 @@ class Repository:
         return content
 
     async def state(self, parts: Iterable[Part], what: str) -> State:
-        """Return the joined pages of some state. Raises Damaged."""
+        """Read the parts, and merge them into one State. Raises Damaged."""
         state = State()
         for part in parts:
             state.MergeFromString(zstandard.decompress(await self.read(part, what)))
@@ -187,12 +187,12 @@ class PartWriter:
         self._pack, self._pack_id = bytearray(), self._new_id()
         self._lock = asyncio.Lock()
         self._unlisted: list[str] = []
-        """The stored objects that no manifest or note of progress can name."""
+        """The stored objects that no manifest, complete or partial, refers to yet."""
         self.size_bytes = 0
         """The size of all parts so far."""
 
     async def add(self, content: bytes) -> Part:
-        """Store the bytes now or soon, and return their place."""
+        """Store the bytes, or buffer them if they are small, and return the part that locates them."""
         part = Part(backup=self._number, length=len(content), crc32c=google_crc32c.value(content))
         self.size_bytes += len(content)
         if len(content) > PACKED_BYTES_MAX:
@@ -219,11 +219,11 @@ class PartWriter:
                 self._pack, self._pack_id = bytearray(), self._new_id()
 
     def keep(self) -> None:
-        """Protect the objects so far from `discard`, because a note of progress will name them."""
+        """Protect the objects written so far from `discard`, as a partial manifest will list them."""
         self._unlisted.clear()
 
     async def discard(self) -> None:
-        """Delete the other objects if the store allows it. Never call this after a commit has begun."""
+        """Try to delete the objects that no manifest lists. Never call this once a commit has begun."""
         with suppress(StoreFailed):
             for name in self._unlisted:
                 await self._store.delete(name)

@@ -48,7 +48,7 @@ _ADVICE: Final = {
 
 
 class Restorer:
-    """One restore. The methods raise CommandFailed, StoreFailed or ClientError."""
+    """Plans and runs one restore. The methods raise CommandFailed, StoreFailed or ClientError."""
 
     def __init__(self, calls: Calls, repository: Repository, tally: Tally) -> None:
         self._calls, self._repository, self._tally = calls, repository, tally
@@ -59,7 +59,7 @@ class Restorer:
     async def prepare(
         self, manifest: Manifest, choice: Choice, *, verify: bool = True, erase: bool = True
     ) -> Plan:
-        """Return the plan, if the cluster can take it and its data is intact.
+        """Return the plan, after checking that the cluster accepts it and that its data is intact.
 
         Without `verify`, the data only has to be present. Without `erase`, erased records come back.
         """
@@ -99,6 +99,7 @@ class Restorer:
             )
 
     async def _learn_erasures(self, plan: Plan, target: Cut, choice: Choice) -> None:
+        """Load the erasures that the newest backup and the cluster know, so that `run` applies them."""
         numbers = await self._repository.numbers()
         newest = await self._repository.newest_intact(numbers) or plan.manifest
         if newest.number < numbers[-1] or plan.manifest.number < newest.erasures_known_since:
@@ -207,7 +208,7 @@ class Restorer:
             topic.topic_id = answer.topic.topic_id
 
     async def _fill(self, plan: Plan, topic: PlannedTopic, number: int) -> None:
-        """Append what the partition lacks. Batches without records take the offsets below its start."""
+        """Append the saved records that a partition lacks. Empty batches fill the offsets below them."""
         saved = topic.saved.topic
         bounds, chunks = saved.partitions[number], topic.saved.partitions[number].chunks
         names = dict.fromkeys((saved.name, topic.name))

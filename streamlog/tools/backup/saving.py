@@ -35,7 +35,7 @@ from streamlog.tools.concurrency import for_each
 
 ROUNDS_MAX: Final = 12
 EXACT_ROUNDS: Final = 3
-"""After these rounds, a stored queue that is deleted during the copy is saved as an empty one."""
+"""After this many rounds, a stored queue that is deleted during the copy is saved as an empty one."""
 PARTITIONS_AT_ONCE: Final = 8
 PROGRESS_S: Final = 30.0
 """How often a long backup stores its progress, from which an interrupted one continues."""
@@ -111,7 +111,7 @@ class Saver:
         )
 
     async def _base(self, *, full: bool) -> tuple[int, Manifest]:
-        """Return the next backup's number, and what it can take over."""
+        """Return the next backup's number, and the earlier manifest whose data it can reuse."""
         repository, numbers = self._repository, await self._repository.numbers()
         number = max(numbers, default=0) + 1
         if full:
@@ -136,7 +136,7 @@ class Saver:
     async def _manifest_of(
         self, cut: Cut, number: int, base: Manifest, writer: PartWriter
     ) -> Manifest:
-        """Store the cut's state, and return a manifest that has the records that `base` can give."""
+        """Store the cut's state, and return a new manifest with the reusable chunks of `base`."""
         if base.cluster_id not in ("", cut.cluster_id):
             raise CommandFailed(
                 f"{self._repository.location} has the backups of cluster {base.cluster_id}, and this is"
@@ -234,6 +234,7 @@ class Saver:
 
 
 def _continued(topic: Topic, before: SavedTopic) -> SavedTopic:
+    """Return a topic's entry for a new manifest, with the reusable chunks of its previous entry."""
     compacts = TopicConfig.from_stored(topic.settings).compacts
     earlier = zip(before.partitions, before.topic.partitions, topic.partitions, strict=False)
     partitions = [still_valid(*each, compacts=compacts) for each in earlier]

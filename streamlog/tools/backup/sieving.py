@@ -25,10 +25,10 @@ def erasures_for(
     topic: state_pb2.Topic,
     partition: int,
 ) -> Erasures:
-    """Return the erasures that concern a saved partition.
+    """Return the erasures that apply to a saved partition.
 
-    `recorded` has those of topics with its saved or its new name. A later erasure from another such
-    topic counts too, since that may be a restored copy.
+    `recorded` has the erasures of all topics with the saved or the new name. A later erasure from a
+    different topic of that name applies too, since that topic may be a restored copy.
     """
     found = []
     for each in recorded:
@@ -42,9 +42,9 @@ def erasures_for(
 
 
 def sieved(frames: bytes, start: int, end: int, erasures: Erasures = ()) -> tuple[bytes, int]:
-    """Return frames that begin exactly at `start` and have no erased record, and how many were removed.
+    """Remove erased records and records below `start`. Return the frames and the number removed.
 
-    The given frames end at `end`.
+    The given frames end at `end`. The returned ones begin exactly at `start`.
     """
     digests: dict[tuple[int, bytes], set[bytes]] = {}
     for below, erasure in erasures:

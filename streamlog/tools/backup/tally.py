@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 @dataclass(slots=True)
 class Tally:
-    """The work of the current phase, for a progress display."""
+    """The progress of the current phase of a backup, a verification or a restore."""
 
     phase: str = "starting"
     total: int = 0

@@ -25,7 +25,7 @@ async def missing_objects(repository: Repository, manifest: Manifest) -> list[Da
 async def damaged_objects(
     repository: Repository, manifest: Manifest, tally: Tally
 ) -> list[Damaged]:
-    """Return the result of `missing_objects` if it has any. Otherwise read and check every part."""
+    """Return an error for each missing part or, if none is missing, for each that fails its checksum."""
     if problems := await missing_objects(repository, manifest):
         return problems
     tally.begin("verifying", sum(part.length for part, _ in parts_of(manifest)))

@@ -31,7 +31,7 @@ POLL_MS: Final = 200
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """A run stops at whichever limit it reaches first. None means no limit."""
+    """The limits of a benchmark run, which stops at the first that it reaches. None means no limit."""
 
     records: int | None
     seconds: float | None

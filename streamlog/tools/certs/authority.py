@@ -135,7 +135,7 @@ def issued_by(certificate: x509.Certificate, ca: x509.Certificate) -> bool:
 
 
 def _identifier_of(ca: CertifiedKey) -> x509.AuthorityKeyIdentifier:
-    """Return the key identifier that the CA states. Other programs derive it with other hashes."""
+    """Return the key identifier from the CA's certificate, as other programs use other hashes."""
     try:
         stated = ca.certificate.extensions.get_extension_for_class(x509.SubjectKeyIdentifier)
     except x509.ExtensionNotFound:

@@ -34,7 +34,7 @@ from streamlog.tools.certs.files import PRIVATE, PUBLIC, read_certificates, read
 
 @dataclass(frozen=True, slots=True)
 class Kind:
-    """A kind says who holds a certificate, which CA signs it, and what it may be used for."""
+    """A kind of leaf certificate: who holds it, which CA signs it, and what it may be used for."""
 
     holders: str
     """The glob pattern of the folders that have such a certificate."""
@@ -169,6 +169,7 @@ def _refuse_other_hosts(folder: Path, hosts: Sequence[str]) -> None:
 def _add(
     holder: Path, name: str, validity: timedelta, hosts: Sequence[str] = (), node: int | None = None
 ) -> None:
+    """Create the folder of a node or a client with its certificates, unless the folder exists."""
     if holder.exists():
         return
     with _new_folder(holder, 0o755) as folder:
@@ -199,6 +200,7 @@ def _reissue(root: Path, validity: timedelta, *, new_keys: bool) -> list[Path]:
 
 
 def _signer(root: Path, kind: Kind, validity: timedelta) -> CertifiedKey:
+    """Return the CA for a kind of certificate. Raises CommandFailed if the CA would expire first."""
     ca = load_ca(root, kind.ca)
     end = ca.certificate.not_valid_after_utc
     if datetime.now(UTC) + validity > end:

@@ -103,7 +103,7 @@ def _key_and_ca_problems(file: Path, chain: list[x509.Certificate]) -> Iterator[
 
 
 def _grpc_problem(file: Path, chain: list[x509.Certificate]) -> str:
-    """Say why gRPC cannot use the certificate of a server, a client or a CA, or return ""."""
+    """Return why gRPC cannot use the certificate of a server, a client or a CA, or "" if it can."""
     if _is_authority(chain[0]):
         return authority_problem(chain[0])
     cas = []

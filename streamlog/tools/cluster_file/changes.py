@@ -28,7 +28,7 @@ class Difference:
 
 @dataclass(frozen=True, slots=True)
 class Change:
-    """A change describes what happens to one topic, queue, ACL or quota."""
+    """The creation, alteration or deletion of one topic, queue, ACL or quota, as the user sees it."""
 
     action: Literal["create", "alter", "delete"]
     kind: Literal["topic", "queue", "acl", "quota"]
@@ -40,7 +40,7 @@ class Change:
     """The ways in which the change can lose records or messages."""
     warnings: Sequence[str] = ()
     obstacle: str = ""
-    """Why the change cannot be made, or "". It still counts as drift."""
+    """Why the change cannot be made, or "". An impossible change still counts as drift from the file."""
 
     def __str__(self) -> str:
         return f"{self.action} {self.kind} {self.name}"

@@ -22,14 +22,17 @@ MANAGERS: Final = {
     "sns.": "the SQS gateway",
     STORED_PREFIX: "the AMQP broker",
 }
-"""These keep changing state in the topics and queues with a prefix, which a file would overwrite."""
+"""The name prefixes of topics and queues that another component manages, each with that component.
+
+The component keeps changing state in them, which applying a file would overwrite.
+"""
 MANAGED_PREFIXES: Final = tuple(MANAGERS)
 DECLARABLE: Final = {
     key: each for key, each in TOPIC_SETTINGS.items() if key not in (*RESTORE_SETTINGS, PURPOSE)
 }
 """The topic settings that a file manages."""
 CALLS_AT_ONCE: Final = 4
-"""It is low so that calls do not time out behind each other if the user has a small quota."""
+"""The limit on concurrent calls. It is low, so that calls do not time out under a small quota."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,7 +66,7 @@ class Queue:
 
 @dataclass(slots=True)
 class Layout:
-    """A layout describes a file or a cluster. For a cluster, all line numbers are 0."""
+    """The topics, queues, ACLs and quotas of a file or a cluster. A cluster's line numbers are all 0."""
 
     sections: Collection[str]
     topics: dict[str, Topic] = field(default_factory=dict)
@@ -80,14 +83,14 @@ def section_of(entry: Acl | Quota) -> str:
 
 
 def redacted_label(name: str, value: str) -> tuple[str, str]:
-    """Return a queue's label as a user sees it who may not change the queue."""
+    """Return a queue's label with its secrets hidden, as users without permission to alter it see it."""
     return redact_urls(name), REDACTED if is_secret_name(name) else redact_urls(value)
 
 
 async def read_layout(
     admin: Admin, sections: Collection[str], settings_of: Collection[str] | None = None
 ) -> Layout:
-    """Read what the user may see of these sections. Raises ClientError.
+    """Read the parts of these sections that the user may see from the cluster. Raises ClientError.
 
     `settings_of` limits the topics whose settings are read, because each takes a call. Settings
     that only a newer release knows are left out, so that `apply` never resets them.

@@ -72,7 +72,7 @@ def parse_layout(text: str) -> Layout:
 
 @contextmanager
 def _at(value: Value) -> Iterator[None]:
-    """Give the value's line to an error from the checks of the nodes or the client."""
+    """Turn a validation error in the block into an InvalidFile with the value's line number."""
     try:
         yield
     except StreamlogError as error:

@@ -24,7 +24,7 @@ class Plan:
 
     steps: list[Step]
     kept: dict[str, list[str]]
-    """For each section of the file, what the cluster has besides and will keep."""
+    """For each section of the file, the names that only the cluster has and that will not be deleted."""
 
     @property
     def changes(self) -> list[Change]:

@@ -104,6 +104,7 @@ def _label_differences(before: Mapping[str, str], after: Mapping[str, str]) -> I
 
 
 def _obstacle(queue: Queue, new_labels: Mapping[str, str], topics: Collection[str]) -> str:
+    """Return why the queue cannot be created or altered, or "" if it can."""
     for name in queue.topics:
         if name not in topics:
             guess = f" (did you mean {near[0]!r}?)" if (near := nearest(name, [*topics])) else ""

@@ -86,6 +86,7 @@ def _is_lower(limit: int, other: int) -> bool:
 
 
 def _missing_units(differences: Sequence[Difference]) -> list[str]:
+    """Return a warning for each retention limit that is so small that its unit was probably forgotten."""
     examples = {"retention.ms": "d", "retention.bytes": "GiB"}
     return [
         f"records will be deleted almost at once; did you mean {each.after}{examples[each.name]}?"

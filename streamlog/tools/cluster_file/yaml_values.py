@@ -22,9 +22,9 @@ DEPTH_MAX: Final = 20
 EXPANDED_CHARACTERS_MAX: Final = 32 << 20
 """The limit on a file's size with all its aliases written out."""
 VALUE_CHARACTERS: Final = 16
-"""Each value adds this much to that size besides its text, which bounds the number of values."""
+"""What each value adds to a file's expanded size besides its text. This bounds the number of values."""
 _PASTED: Final = re.compile(r"^[\u201c\u201d\u201e\u2018\u2019]|^[\u00a0\u200b]|[\u00a0\u200b]$")
-"""Word processors put these characters where YAML needs quotes or spaces."""
+"""Matches the curly quotes and special spaces that word processors insert, and YAML does not know."""
 
 _LOADER: Final = getattr(yaml, "CBaseLoader", yaml.BaseLoader)
 _NULLS: Final = ("", "~", "null", "Null", "NULL")
@@ -41,7 +41,7 @@ _CAUSES: Final = (
 
 
 class InvalidFile(Exception):
-    """A file cannot be applied because of what it says in one line."""
+    """A cluster file cannot be applied because of a mistake in one line."""
 
     def __init__(self, line: int, problem: str) -> None:
         super().__init__(f"line {line}: {problem}")

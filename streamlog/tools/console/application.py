@@ -232,6 +232,7 @@ class Console:
 
 
 async def _act(page: Page, visit: Visit) -> Response:
+    """Run the action that a posted form names. If it fails, show the page again with the error."""
     if (action := page.actions.get(visit.form["action"])) is None:
         raise Refused(400, f"this page has no action {visit.form['action']!r}")
     try:

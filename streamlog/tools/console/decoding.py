@@ -62,14 +62,14 @@ class Content:
 
 
 class Previews(NamedTuple):
-    """The key and the value of a row in a list."""
+    """The shortened key and value of a record, for a row in a list."""
 
     key: str | None
     value: str | None
 
 
 class Opened(NamedTuple):
-    """A record that is shown in full."""
+    """A record with its decoded key and value, for the view that shows it in full."""
 
     record: ConsumerRecord
     key: Content
@@ -134,6 +134,7 @@ class Decoder:
 
 
 def _one_turn(pending: Iterator[ResultT]) -> list[ResultT]:
+    """Collect results for about TURN_S, so that a cancelled request soon frees its thread."""
     results, end_s = [], time.monotonic() + TURN_S
     for result in pending:
         results.append(result)

@@ -22,7 +22,7 @@ class Caller(NamedTuple):
     account: str
     """The user who has logged in, or else the visitor's address."""
     browser: str = ""
-    """The cookie. It separates visitors who share an address. It is empty if none was sent."""
+    """The browser's cookie, or "" if it sent none. It separates visitors who share an address."""
 
 
 NOBODY: Final = Caller("")
@@ -40,12 +40,12 @@ class TooBusy(Exception):
 
 
 class Turns:
-    """Limits one kind of work for each browser, for each account and, optionally, for everybody.
+    """Limits the concurrency of one kind of work per browser, per account and, optionally, in total.
 
-    An account has at most `account.running` entries in the line of everybody, which is served in
-    order. So however much one account asks for, another waits for a few of its turns at most.
+    An account has at most `account.running` entries in the global queue, which is served in order.
+    So however much one account requests, another waits for a few of its tasks at most.
 
-    Invariant: `_lines` has an entry only while somebody runs or waits in it.
+    Invariant: `_lines` has an entry only while some task runs or waits in it.
     """
 
     def __init__(
@@ -87,7 +87,10 @@ class Turns:
 
 
 def key_to_evict(owners: Mapping[KeyT, Caller]) -> KeyT:
-    """Return the first key of the browser with the most keys, of the account with the most keys."""
+    """Choose the entry to evict: the first one of the busiest browser of the busiest account.
+
+    The busiest is the one that owns the most keys.
+    """
     ((account, _),) = Counter(owner.account for owner in owners.values()).most_common(1)
     ((caller, _),) = Counter(
         each for each in owners.values() if each.account == account

@@ -1,4 +1,4 @@
-"""The badge of a consumer group, which is green only while the group is known to keep up."""
+"""Chooses the status badge of a consumer group. It is green only if the group is known to keep up."""
 
 from __future__ import annotations
 
@@ -23,12 +23,12 @@ class State(NamedTuple):
 
 
 def stall_now(group: GroupDescription) -> Stall:
-    """Find what is stalled in the group, using the console's clock."""
+    """Find the group's stalled members and partitions, using the console's clock."""
     return stall_of(group, time.time_ns() // 1_000_000)
 
 
 def state_of(group: GroupDescription, stall: Stall) -> State:
-    """Return the group's phase, unless that would hide a problem."""
+    """Return the group's badge, which shows its phase unless it is stuck, slow, behind or degraded."""
     if stall.is_stuck:
         return State("stuck", "critical")
     if group.phase is GroupPhase.STABLE:

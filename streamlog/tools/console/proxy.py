@@ -1,6 +1,6 @@
-"""How a browser reaches the console when a reverse proxy stands between them.
+"""Finds the path prefix and the visitor's address when the console is behind a reverse proxy.
 
-The console needs its path prefix, to write links, and the visitor's address, to divide its limits.
+The console needs its path prefix to write links, and the visitor's address to apply its limits.
 The prefix comes from `--public-url`, or else from the header X-Forwarded-Prefix. A request is
 accepted with or without the prefix, so it does not matter whether the proxy strips it.
 

@@ -18,8 +18,9 @@ EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 
 
 def url(path: str, /, **fields: object) -> str:
-    """Return the path with its non-empty fields as the query. Names go there, where any text is
-    safe.
+    """Return the path with the non-empty fields as its query string.
+
+    Names of topics and the like go into the query rather than the path, because any text is safe there.
     """
     query = urlencode({name: value for name, value in fields.items() if value not in (None, "")})
     return f"{path}?{query}" if query else path
@@ -48,6 +49,8 @@ def moment(unix_ms: int, timespec: str = "seconds") -> str:
 
 
 def _or_dash(form: Callable[..., str]) -> Callable[..., str]:
+    """Wrap a formatter so that it returns a dash for a missing value."""
+
     def written(value: Any, *arguments: Any) -> str:
         unknown = value is None or isinstance(value, jinja2.Undefined)
         return "–" if unknown else form(value, *arguments)

@@ -22,12 +22,12 @@ LINES_MAX: Final = 3_000
 CONTEXT_LINES: Final = 3
 COMPARED_LINES_MAX: Final = 20_000
 COMPARE_S: Final = 1.0
-"""Beyond either of these two limits, a stretch of lines counts as replaced as a whole."""
+"""The time limit of a comparison. Beyond it or COMPARED_LINES_MAX, whole stretches count as replaced."""
 _dumps: Final = json.JSONEncoder(ensure_ascii=False).encode
 
 
 class Line(NamedTuple):
-    """A line of a schema or of a comparison. A line that a text lacks has no number in it."""
+    """A line of a schema or of a diff. Its number is None on the side that lacks the line."""
 
     kind: Literal["same", "removed", "added", "skipped"]
     old_number: int | None
@@ -43,7 +43,7 @@ def laid_out(schema: SchemaDefinition) -> list[str]:
 
 
 def with_references(schema: SchemaDefinition) -> list[str]:
-    """Return the lines to compare. Two versions may differ only in a reference."""
+    """Return a schema's lines, preceded by its references, since versions may differ only in those."""
     return [
         *(
             f"// {each.name} refers to version {each.version} of {each.subject}"

@@ -23,9 +23,9 @@ T = TypeVar("T")
 POLICY: Final = CallPolicy(request_timeout_ms=4_000, total_timeout_ms=4_000)
 """The timeouts are short, because a person is waiting for the page."""
 SESSIONS_MAX: Final = 200
-"""One more login ends the oldest session of the user who has the most."""
+"""The limit on all sessions. A login beyond it ends the oldest session of the user with the most."""
 USER_SESSIONS_MAX: Final = 10
-"""One more login of a user ends that user's oldest session."""
+"""The limit on one user's sessions. A login beyond it ends that user's oldest session."""
 LIFETIME_S: Final = 12 * 3_600
 KEPT_MAX: Final = 64
 
@@ -36,9 +36,9 @@ def new_cookie() -> str:
 
 
 class Kept(Generic[T]):
-    """Values that links refer to by a random name.
+    """Stores values on the server under random names, so that a link can refer to them.
 
-    Beyond KEPT_MAX, the oldest value of the caller who has the most is forgotten.
+    Beyond KEPT_MAX values, the oldest value of the visitor who has the most is evicted.
     """
 
     def __init__(self) -> None:
@@ -54,25 +54,25 @@ class Kept(Generic[T]):
         return name
 
     def get(self, name: str) -> T | None:
-        """Return the value, or None if it is forgotten."""
+        """Return the value with this name, or None if it is unknown or was evicted."""
         return self._values.get(name)
 
     def take(self, name: str) -> T | None:
-        """Return the value as `get` does, and forget it."""
+        """Remove and return the value with this name, or return None."""
         self._owners.pop(name, None)
         return self._values.pop(name, None)
 
 
 class Session:
-    """The client of one user, and the surveys, cursors and notices that belong to that user."""
+    """The client of one user, with that user's surveys, search cursors and confirmation messages."""
 
     def __init__(self, bootstrap: str, security: Security) -> None:
         self.client = Client(bootstrap, client_id="console", policy=POLICY, security=security)
         self.admin = self.client.admin()
         self.schemas = SchemaCache(self.admin)
-        """Sessions never share schemas, because users may read different subjects."""
+        """The session's own schema cache, because users may read different subjects."""
         self.account = ""
-        """Whose limits its work counts against. It is empty for the anonymous session."""
+        """The user or address whose limits apply to the session, or "" for the anonymous session."""
         self.surveys = Surveys()
         self.cursors = Kept[Remaining]()
         self.notices = Kept[str]()
@@ -88,8 +88,7 @@ class Sessions:
     """The sessions of all visitors, by cookie.
 
     Only the CA and the TLS switch of `security` are used, because a login or a client certificate
-    would
-    apply to every visitor. An invalid `ca_file` raises ValueError.
+    would apply to every visitor. An invalid `ca_file` raises ValueError.
     """
 
     def __init__(self, bootstrap: str, security: Security) -> None:

@@ -21,21 +21,22 @@ from streamlog.tools.console.fairness import NOBODY, Caller, TooBusy, key_to_evi
 T = TypeVar("T")
 
 SURVEYS_MAX: Final = 48
-"""The limit for one session. The caller who has started the most loses its least recent one."""
+"""The limit per session. Beyond it, the visitor with the most surveys loses the least recently used."""
 TIMEOUT_S: Final = 30
 REST_FACTOR: Final = 10
+"""The pause before a survey runs again, as a multiple of the CPU time of its last run."""
 REST_S_MIN, REST_S_MAX = 1.0, 30.0
 SHOWN_S_MAX: Final = 120
 """A result that is older than this is not shown while the next one is pending."""
 
 
 class Survey(Generic[T]):
-    """The latest result of one query, which is a `value`, an `error`, or neither yet."""
+    """A query that runs in the background, with its latest result: a `value`, an `error` or neither."""
 
     def __init__(self, owner: Caller = NOBODY) -> None:
         self.owner = owner
         self.is_shared = False
-        """Somebody other than the caller who started it has looked at it."""
+        """Whether a visitor other than the one who started the survey has requested it."""
         self.value: T | None = None
         self.error: Exception | None = None
         self.task: asyncio.Task[None] | None = None
@@ -102,7 +103,10 @@ class Surveys:
         return survey
 
     def forget(self, caller: Caller) -> None:
-        """Make the caller's next page show a change. What other visitors wait for is not cancelled."""
+        """Expire the cached results, so that the caller's next page shows the change that it made.
+
+        Surveys that other visitors wait for are not cancelled.
+        """
         for key, survey in list(self._by_key.items()):
             if survey.owner == caller and not survey.is_shared:
                 self._drop(key)

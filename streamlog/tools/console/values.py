@@ -59,8 +59,7 @@ def as_json(data: bytes) -> list[tuple[str, str]] | None:
     """Return the data as indented JSON, in pairs of token kind and text.
 
     Return None if the data is not JSON, or is longer than SHOWN_BYTES_MAX. Only whitespace changes,
-    so
-    long numbers, escapes and repeated names stay as they were written.
+    so long numbers, escapes and repeated names stay as they were written.
     """
     if len(data) > SHOWN_BYTES_MAX:
         return None

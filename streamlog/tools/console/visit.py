@@ -64,7 +64,7 @@ class Fields(dict[str, str]):
 class Visit:
     """One request, as the handler of a page receives it.
 
-    `path` is the page's own path, without the `prefix`. `shown` holds values that every template
+    `path` is the page's own path, without the `prefix`. `shown` holds the values that every template
     gets.
     """
 
@@ -83,7 +83,7 @@ class Visit:
         self.client, self.admin = self.session.client, self.session.admin
 
     async def survey(self, key: Hashable, ask: Callable[[], Awaitable[T]]) -> Survey[T]:
-        """Start a survey if necessary, and return it once it is done or the page is due."""
+        """Start a background query if necessary, and wait for it until the page must be sent."""
         survey: Survey[T] = self.session.surveys.of(key, self.caller)
         self._surveys.append(survey)
         patience_s = REFRESH_S if self.query["wait"] else OPEN_S
@@ -95,7 +95,7 @@ class Visit:
         return Decoder(self.session.schemas)
 
     def reading(self) -> AbstractAsyncContextManager[None]:
-        """Wait for the caller's turn to read records, which is the console's most costly work."""
+        """Return a context that limits concurrent reads of records, the console's most costly work."""
         return self.reads.turn(self.caller)
 
     async def reading_survey(self, key: Hashable, ask: Callable[[], Awaitable[T]]) -> Survey[T]:
@@ -137,7 +137,7 @@ class Visit:
         return HTMLResponse(html)
 
     def done(self, notice: str, path: str, /, **fields: object) -> Response:
-        """Redirect to a page after a change. That page shows the notice."""
+        """Redirect to a page after a change, and show a confirmation message there."""
         name = self.session.notices.put(notice, self.caller)
         return RedirectResponse(self.url(path, **fields, done=name), 303)
 
@@ -149,8 +149,7 @@ Handler = Callable[[Visit], Awaitable[Response]]
 class Page:
     """The handlers of one path.
 
-    `show` answers a GET and changes nothing. A POST names one of the `actions` in its field
-    `action`.
+    `show` answers a GET and changes nothing. A POST names one of the `actions` in its field `action`.
     If the action fails, the page is shown again with the error and with the visitor's input.
     """
 

@@ -23,7 +23,7 @@ _TOPIC: Final = re.compile(r'(?: topic=|"topic": )(\S+)')
 
 
 class ClientWarnings:
-    """Follows the logs from their present end, so that earlier runs are left out."""
+    """Reads new warnings about Kafka clients from the nodes' logs, and ignores those of earlier runs."""
 
     def __init__(self, logs: Iterable[Path]) -> None:
         self._positions = dict.fromkeys(logs, 0)

@@ -1,4 +1,4 @@
-"""Judges and words the cleaning of a replica, for the doctor, the console and `topic describe`."""
+"""Evaluates and describes a replica's cleaning, for the doctor, the console and `topic describe`."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from streamlog.client import QueueDescription, ReplicaCleaning, ReplicaDescription
 
 LATE_MS: Final = 30 * 60_000
-"""A pass or an order that has waited for this long needs attention."""
+"""How long a cleaning pass may be due, or a cleaning order postponed, before it needs attention."""
 
 _POSTPONEMENTS: Final = {
     "queue": "a queue with hold.retention still needs the records",
@@ -60,7 +60,7 @@ def state_of(replica: ReplicaDescription, peers: Iterable[ReplicaDescription] = 
 
 
 def is_held(replicas: Iterable[ReplicaDescription]) -> bool:
-    """Return whether a queue keeps the leader of one of these replicas from giving an order."""
+    """Return whether a queue keeps the leader of one of these replicas from ordering a cleaning."""
     return any(each.cleaning and each.cleaning.postponed_by == "queue" for each in replicas)
 
 
@@ -76,7 +76,7 @@ def holders_of(topic: str, queues: Iterable[QueueDescription]) -> list[str]:
 
 
 def postponement(cleaning: ReplicaCleaning, holders: Sequence[str]) -> str:
-    """Return a clause that says why the leader gives no order. See `holders_of` for `holders`."""
+    """Return a clause that says why the leader orders no cleaning. `holders` are from `holders_of`."""
     why = _POSTPONEMENTS.get(cleaning.postponed_by, f"it waits for: {cleaning.postponed_by}")
     return f"{why} ({first_of(holders)})" if holders and cleaning.postponed_by == "queue" else why
 

@@ -61,7 +61,7 @@ class Gap:
 
 @dataclass(frozen=True, slots=True)
 class MessagingFacts:
-    """The facts about AMQP and MQTT clients. Of the bindings, it has those from or to topics."""
+    """The facts about AMQP and MQTT clients. It includes only the bindings from or to topics."""
 
     usage: MessagingUsage | None = None
     exchanges: Sequence[Exchange] = ()
@@ -74,7 +74,7 @@ class MessagingFacts:
 
 @dataclass(frozen=True)
 class Facts:
-    """The results of one survey of a cluster.
+    """The data that one survey collected from a cluster, which the doctor's checks evaluate.
 
     A field is empty if the survey did not request it, or got no answer.
     """
@@ -102,7 +102,7 @@ class Facts:
     sqs_dead_letters: Mapping[str, SqsDeadLetterQueue] = field(default_factory=dict)
     """The SQS dead-letter queues, by source queue. These sources are not in `dead_letters`."""
     held_subscriptions: Mapping[str, Sequence[HeldSubscription]] = field(default_factory=dict)
-    """The held subscriptions, by the name that their SNS topic has in the cluster."""
+    """The SNS subscriptions that have stopped delivering, by their topic's name in the cluster."""
     transactions: Sequence[TransactionListing] = ()
     """The transactions that have not ended everywhere, and that the user may describe."""
     missing_subjects: Sequence[tuple[str, str]] = ()
@@ -126,5 +126,5 @@ class Facts:
 
     @cached_property
     def partitions(self) -> Replicas:
-        """The same replicas, grouped by topic and partition."""
+        """The replicas on all nodes that answered, grouped by topic and partition."""
         return by_partition(self.replicas)

@@ -50,7 +50,7 @@ class Finding:
 
 
 class Symptom(NamedTuple):
-    """The part of a finding that depends on the facts."""
+    """The problem, remedy and command that a check found. With the check's data, it is a `Finding`."""
 
     problem: str
     remedy: str

@@ -23,9 +23,9 @@ def by_partition(replicas: Iterable[ReplicaDescription]) -> Replicas:
 
 
 def counts_records(replicas: Iterable[ReplicaDescription]) -> bool:
-    """Return whether there are replicas, and a difference of their offsets is a number of records.
+    """Return whether offset differences in these replicas are exact record counts, not upper bounds.
 
-    Otherwise, such a difference is an upper bound.
+    Return False if there are no replicas.
     """
     return {each.dense_offsets and not each.has_holes for each in replicas} == {True}
 
@@ -59,7 +59,7 @@ def under_replicated(topics: Iterable[TopicListing], stored: Replicas) -> list[t
 
 
 def remote_size_of(replicas: Iterable[ReplicaDescription]) -> int | None:
-    """Return the size of the partitions' objects, each counted once, or None if none is tiered."""
+    """Return the partitions' size in the object store, counting each once, or None if none is tiered."""
     newest_last = sorted(replicas, key=lambda each: each.committed_end_offset)
     sizes = {(r.topic, r.partition): r.tier.remote_bytes for r in newest_last if r.tier}
     return sum(sizes.values()) if sizes else None

@@ -26,14 +26,14 @@ STUCK_MS: Final = 300_000
 RESTART_MS: Final = 60_000
 """Consumers get this much time to come back and to make their first commit."""
 REMARKABLE_MS: Final = 10_000
-"""Waiting for a transaction for less than this is ordinary."""
+"""How long records must wait for an open transaction before the wait is mentioned."""
 NO_PROGRESS: Final = "no_progress"
 NOT_KNOWN: Final = "it is not known which record, if any, is the cause"
 
 
 @dataclass(frozen=True, slots=True)
 class Holding:
-    """Records that a member reports as unfinished."""
+    """Records that a member of a consumer group has received and reports as unfinished."""
 
     member_id: str
     records: HeldRecords
@@ -54,7 +54,7 @@ class Holding:
 
     @property
     def text(self) -> str:
-        """A clause that says who holds what."""
+        """A clause that names the member, the records that it holds, and for how long."""
         held = self.records
         what = f"the record at offset {held.start_offset}"
         if not self.is_one_record:

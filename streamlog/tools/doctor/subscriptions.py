@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 SNS_PREFIX: Final = "sns."
 HELD_MS: Final = 300_000
-"""A subscription is held if a message of this age has not been delivered."""
+"""A subscription counts as stalled if a message of this age has not been delivered."""
 _PROTOCOL: Final = re.compile(r"subscription\.(([^.]{13})[^.]*)\.Protocol")
 _OFFSET: Final = re.compile(r"[0-9]{1,18}")
 
@@ -29,7 +29,7 @@ class HeldSubscription(NamedTuple):
 
 
 async def held_subscriptions(admin: Admin, now_ms: int, topic: str) -> list[HeldSubscription]:
-    """Return the held subscriptions of an SNS topic, given its name in the cluster."""
+    """Return the stalled subscriptions of an SNS topic, given its name in the cluster."""
     labels = (await admin.describe_queue(topic)).labels
     if not (positions := dict(_positions(labels))):
         return []

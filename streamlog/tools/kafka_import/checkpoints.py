@@ -52,7 +52,7 @@ def count_from(runs: Runs, offset: int) -> int:
 
 @dataclass(frozen=True, slots=True)
 class Intent:
-    """An intent names a batch that is about to be appended, by its source offsets and its SHA-256."""
+    """A batch that is about to be appended, identified by its source offsets and its SHA-256."""
 
     runs: Runs
     digest: str
@@ -60,7 +60,7 @@ class Intent:
 
 @dataclass(frozen=True, slots=True)
 class Checkpoint:
-    """A checkpoint holds the state of the import of one partition."""
+    """The saved progress of the import of one partition."""
 
     source_identity: str
     topic_id: int
@@ -122,14 +122,14 @@ def _runs(pairs: Any) -> Runs:
 
 
 def checkpoint_topic(topic: str) -> str:
-    """Return the name of a topic's checkpoint topic. It begins alike, so prefix ACLs cover both."""
+    """Return the name of a topic's checkpoint topic. It begins alike, so a prefix ACL covers both."""
     if len(topic) > 228:
         topic = f"{topic[:228]}{crc32(topic.encode()):08x}"
     return topic + SUFFIX
 
 
 class Destination:
-    """The destination is the cluster that receives the import. Variables call it `here`."""
+    """The clients of the streamlog cluster that receives the import."""
 
     def __init__(self, client: Client, delivery_timeout_ms: float) -> None:
         self.client = client

@@ -24,9 +24,7 @@ REFRESH_S: Final = 2.0
 
 
 class Importer:
-    """An importer copies the planned topics for one run. Methods raise CommandFailed and
-    ClientError.
-    """
+    """Copies the planned topics from Kafka in one run. Methods raise CommandFailed and ClientError."""
 
     def __init__(
         self,
@@ -51,7 +49,7 @@ class Importer:
         return sum(max(0, end - self.copies[pair].position) for pair, end in self._ends.items())
 
     def trouble(self) -> str | None:
-        """Return why the import is stalled, or None. An outdated `lag` blames the destination."""
+        """Return why the import is stalled, or None. A late refresh is blamed on the destination."""
         if trouble := self._source.trouble() or self._here.producer.last_error:
             return str(trouble)
         stalled = time.monotonic() - self._refreshed_s > 5 * REFRESH_S

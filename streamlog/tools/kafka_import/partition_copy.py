@@ -40,9 +40,7 @@ INTENTS_MAX: Final = 8
 
 @dataclass(frozen=True, slots=True)
 class Tolerance:
-    """A tolerance lists the problems that the user accepts. They are passed to `note` instead of
-    raised.
-    """
+    """The problems that the user accepts. Each is reported through `note` instead of being raised."""
 
     note: Callable[[str], None]
     skip_deleted: bool = False
@@ -100,7 +98,7 @@ class PartitionCopy:
             self._stored = self._state
 
     async def copy(self, messages: Sequence[Any]) -> None:
-        """Append librdkafka's messages."""
+        """Append messages that librdkafka has fetched to the destination partition."""
         batch: list[_Record] = []
         size_bytes, now_ms = 0, int(time.time() * 1_000)
         for message in messages:
@@ -187,7 +185,7 @@ class PartitionCopy:
                 self.size_bytes += len(content)
 
     async def _find_intent(self) -> bool:
-        """Return whether the batch of an intent was stored, and count it as copied if so."""
+        """Return whether a batch that the checkpoint announced was stored, and if so mark it copied."""
         intents = {each.digest: each for each in self._state.intents}
         if not intents:
             return False
@@ -220,6 +218,7 @@ class PartitionCopy:
         self.advance(intent.runs[-1][1])
 
     def _pass_foreign(self, end: int) -> None:
+        """Continue after the records that another producer wrote, if the user allows that."""
         state = self._state
         if end < state.end:
             raise CommandFailed(

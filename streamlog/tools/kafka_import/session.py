@@ -25,7 +25,7 @@ OUTAGE_MS: Final = DAY_MS
 
 @dataclass(frozen=True, slots=True)
 class ImportRequest:
-    """A request says what to import, and from which Kafka cluster."""
+    """The options of an import: what to import, and from which Kafka cluster."""
 
     addresses: str
     security: Mapping[str, str]
@@ -40,7 +40,7 @@ class ImportRequest:
 
 @dataclass(frozen=True, slots=True)
 class PlannedImport:
-    """A planned import is ready to run, and has changed nothing yet."""
+    """An import that is ready to run, and has changed nothing yet."""
 
     importer: Importer
     plans: list[TopicPlan]

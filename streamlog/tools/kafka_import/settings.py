@@ -19,7 +19,9 @@ from streamlog.model.settings.kafka_topic import (
 from streamlog.model.settings.topic import BATCH_BYTES_MAX, POLICY, YEAR_MS, TopicConfig
 
 _KEEP_ALL: Final = {"retention.ms": str(100 * YEAR_MS), "retention.bytes": str(2**62)}
-"""Retention during the copy. Unlike "unlimited", a later run can tell these values from a user's.
+"""The nearly endless retention during the copy.
+
+A later run can distinguish these values from a user's own, which it could not with "unlimited".
 """
 _TAKE_ALL: Final = {
     "max.batch.bytes": str(BATCH_BYTES_MAX),
@@ -27,6 +29,7 @@ _TAKE_ALL: Final = {
     "message.timestamp.before.max.ms": "-1",
     "message.timestamp.after.max.ms": "-1",
 }
+"""The settings that make the topic accept every record during the copy."""
 _HELD: Final = _KEEP_ALL | _TAKE_ALL
 _TUNING: Final = ("segment.", "compression.")
 """The prefixes of settings that get streamlog's default if the source has Kafka's default."""

@@ -68,13 +68,13 @@ class Fetched:
     end: int = 0
     """The offset before which everything was delivered, or 0 if the poll did not reach the end."""
     out_of_range: bool = False
-    """If True, nothing more arrives until the partition is assigned again."""
+    """Whether the read offset was out of range. Nothing more arrives until the next assignment."""
 
 
 class Source:
-    """The source is the Kafka cluster that is imported. Methods raise CommandFailed.
+    """A client of the Kafka cluster that is imported. Methods raise CommandFailed.
 
-    After `connect` has succeeded, they wait for a cluster that is down.
+    After `connect` has succeeded, the methods wait for a cluster that is down.
     """
 
     def __init__(self, addresses: str, security: Mapping[str, str]) -> None:
@@ -209,7 +209,7 @@ class Source:
         self._consumer.incremental_assign(wanted)
 
     async def poll(self) -> dict[TopicPartition, Fetched]:
-        """Return what arrives within PAUSE_S."""
+        """Return the messages that arrive within PAUSE_S, by partition."""
         return await asyncio.wrap_future(self._thread.submit(self._poll))
 
     def _poll(self) -> dict[TopicPartition, Fetched]:

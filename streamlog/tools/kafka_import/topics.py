@@ -20,7 +20,7 @@ from streamlog.tools.kafka_import.source import PAUSE_S, Source, SourceTopic
 
 @dataclass(frozen=True, slots=True)
 class TopicPlan:
-    """A plan describes how one topic is going to be imported."""
+    """The plan for importing one topic."""
 
     name: str
     origin: SourceTopic
@@ -92,7 +92,7 @@ async def provide_topics(here: Destination, plan: TopicPlan, partitions: int) ->
             if len(topic.partitions) < partitions:
                 await here.admin.add_partitions(name, partitions)
         else:
-            with suppress(TopicExists):  # by another importer
+            with suppress(TopicExists):  # Another importer may have created it.
                 await here.admin.create_topic(
                     name,
                     partitions=partitions,
@@ -113,6 +113,7 @@ async def _described(here: Destination, name: str) -> TopicDescription | None:
 
 
 async def _check_unused(here: Destination, copy: TopicDescription, origin: SourceTopic) -> None:
+    """Raise CommandFailed if the destination topic has records, or more partitions than the source."""
     name, partitions = copy.name, len(copy.partitions)
     remedy = f"if it is not needed: streamlog topic delete {name}"
     first = await here.admin.list_offsets(pairs_of(name, partitions), 0)

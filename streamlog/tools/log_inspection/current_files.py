@@ -37,12 +37,12 @@ from streamlog.tools.log_inspection.overlay_disk import OverlayDisk
 
 @dataclass(frozen=True, slots=True)
 class CurrentFile:
-    """A segment file, and the bounds below which no reader gets its records."""
+    """A segment file to dump, with the bounds below which its records are hidden from readers."""
 
     path: Path
     start_offset: int = 0
     start_position: int = 0
-    """The same as a position of the Raft log. It is 0 for a file of a history."""
+    """The lower bound as a position in the Raft log. It is 0 for a file of a history."""
 
 
 def files_to_dump(paths: Sequence[Path], *, everything: bool) -> Iterator[CurrentFile]:
@@ -140,4 +140,4 @@ def _manifest(history: Path, known: KnownHistory | None) -> Manifest:
 
 
 def _ignore(_: int) -> None:
-    """Take the number of bytes that were read."""
+    """Do nothing. This is the `on_read` callback where no progress is shown."""

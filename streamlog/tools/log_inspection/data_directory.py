@@ -268,7 +268,7 @@ async def recover_in_memory(
 
 
 def known_history(group: RecoveredGroup) -> KnownHistory | None:
-    """Return what the history must fit, or None if recovery could not open the log."""
+    """Return the state of the Raft log that the history must match, or None if the log is unreadable."""
     if (segments := group.segments) is None:
         return None
     order = segments.state.orders[-1] if segments.state.orders else NO_ORDER
@@ -276,7 +276,7 @@ def known_history(group: RecoveredGroup) -> KnownHistory | None:
 
 
 def known_log(replay: GroupReplay, cluster_id: int, advice: str) -> KnownLog:
-    """Return what a log's files must hold, according to recovery."""
+    """Return the range and identity that a log's files must have, according to recovery."""
     creation, durable, end = replay.creation, replay.durable, replay.trusted
     active: int | None = None
     required = False

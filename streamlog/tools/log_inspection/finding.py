@@ -15,7 +15,7 @@ NODE_ADVICE: Final = (
     "put the file back as it was; if it is lost, start a node in its place, on an empty data "
     "directory under a node id that was never used, then 'streamlog node replace'"
 )
-"""The advice for a file that may hold the node's promises, which no other node knows."""
+"""The advice for damage to a file that may hold the node's Raft votes, which no other node has."""
 COPY_ADVICE: Final = "start the node: it fetches what is missing from the other replicas"
 ONLY_COPY_ADVICE: Final = (
     "put the file back as it was: this is the only replica, no other node has what is gone"
@@ -34,7 +34,7 @@ NEWER_ADVICE: Final = "use the version of the software that wrote it"
 
 
 class Verdict(StrEnum):
-    """The verdict on a file. The report uses this order, so the worst is just above the summary."""
+    """The result of checking a file. The report uses this order, so the worst are near its summary."""
 
     OK = "ok"
     NORMAL = "normal after a crash"
@@ -48,7 +48,7 @@ class Verdict(StrEnum):
 
 @dataclass(frozen=True, slots=True)
 class Finding:
-    """A finding is one line of the report."""
+    """One line of the report: a file, what was found in it, and its status."""
 
     file: str
     """The path, which is relative to the data directory until the report is assembled."""
@@ -78,7 +78,10 @@ class Findings(list[Finding]):
 
 
 def reason_of(error: Exception) -> str:
-    """Return what an error says about a file. Raises CommandFailed if the file is not the cause."""
+    """Return the text of an error about a file's content.
+
+    Raises CommandFailed if the cause is a missing permission or a lack of file descriptors instead.
+    """
     match error:
         case OSError(errno=errno.EACCES | errno.EPERM | errno.EMFILE):
             raise CommandFailed(f"{error.filename}: {error.strerror}", EXIT_USAGE) from error

@@ -40,7 +40,7 @@ from streamlog.tools.log_inspection.overlay_disk import OverlayDisk
 
 @dataclass(frozen=True, slots=True)
 class KnownHistory:
-    """This describes the Raft log above a history, as the node's recovery found it."""
+    """The state of the Raft log that continues a history, as the node's recovery found it."""
 
     creation: GroupCreation
     order: Order
@@ -49,7 +49,7 @@ class KnownHistory:
     log_end: Position
 
     def gap(self, manifest: Manifest | None) -> str:
-        """Describe the retained offsets that neither part holds, or return "" if there are none.
+        """Describe the retained offsets that are in neither the history nor the log, or return "".
 
         This is the rule of `StoredRecords.check_whole`.
         """
@@ -95,7 +95,7 @@ class HistoryFiles:
         known: KnownHistory | None = None,
         advice: str = WHOLE_NODE_ADVICE,
     ) -> None:
-        """Take a `directory` that is relative to `root`."""
+        """Prepare to check `directory`, which is relative to `root`."""
         self._root, self._directory, self._on_read = root, directory, on_read
         self._identity, self._known, self._advice = identity, known, advice
         self._disk = OverlayDisk(root, on_read)

@@ -45,8 +45,9 @@ class JournalCheck:
         recovered: Recovered | None,
         findings: Findings,
     ) -> None:
-        """Take the valid `checkpoints`, newest first. If `journal_id` is None, the files' id is
-        trusted.
+        """Prepare to check the journal against the valid `checkpoints`, which are newest first.
+
+        If `journal_id` is None, the id in the journal's files is trusted.
         """
         self._disk, self._journal_id = disk, journal_id
         self._checkpoints, self._recovered = checkpoints, recovered

@@ -65,10 +65,10 @@ _STATE_ADVICE: Final = "move the file away: the node recreates it from the segme
 
 @dataclass(frozen=True, slots=True)
 class KnownLog:
-    """A known log is what the checkpoint and the journal say about a log's files."""
+    """The identity and range that a log's files must have, according to the checkpoint and journal."""
 
     identity: SegmentIdentity | None
-    """None accepts the identity of the first segment."""
+    """The identity that all segments must have. With None, the first segment's identity is used."""
     start: int
     """The first position that is needed."""
     end: int
@@ -77,11 +77,11 @@ class KnownLog:
     active_base: int | None
     """The first position of the unsealed segment. None means the last segment below `end`."""
     active_required: bool
-    """Whether that segment must exist even if it has no batch."""
+    """Whether the unsealed segment must exist even if it has no batch."""
     advice: str
     """The advice for damage to this log."""
     slot_bits: int = 0
-    """As in `GroupCreation`."""
+    """How many low bits of a position count control entries, as in `GroupCreation`."""
 
 
 class LogFiles:
@@ -94,7 +94,7 @@ class LogFiles:
         known: KnownLog | None,
         on_read: Callable[[int], None] = lambda _: None,
     ) -> None:
-        """Take a `directory` that is relative to `root`."""
+        """Prepare to check `directory`, which is relative to `root`."""
         self._directory, self._known, self._on_read = directory, known, on_read
         self._path = root / directory
         self._disk = OverlayDisk(root, on_read)
@@ -143,6 +143,7 @@ class LogFiles:
     # Segments.
 
     def _needed(self) -> list[int]:
+        """Return the bases of the segments that the node trusts, and report the others."""
         known, bases = self._known, self._bases[SEGMENT]
         if known is None:
             if bases and bases[-1] not in self._bases[INDEX]:
@@ -407,7 +408,7 @@ class RebuiltIndex(SegmentIndex):
     __slots__ = ("_begins",)
 
     def __init__(self, base: int, head: bytes, saved: SegmentIndex) -> None:
-        """Take the segment's encoded SegmentInfo as `head`."""
+        """Create an empty index. `head` is the segment's encoded SegmentInfo."""
         head_crc = google_crc32c.value(head)
         super().__init__(base, SEGMENT_INFO_BYTES, head_crc, SEGMENT_FILE_BYTES_MAX)
         self._begins = frozenset(saved.offsets)

@@ -25,7 +25,7 @@ class OverlayFile:
     """
 
     def __init__(self, path: str, origin: Path, size: int, on_read: Callable[[int], None]) -> None:
-        """Take the first `size` bytes from `origin`."""
+        """Create a file whose first `size` bytes are read from the real file `origin`."""
         self.path = path
         self._origin, self._kept, self._on_read = origin, size, on_read
         self._rest = bytearray()

@@ -50,7 +50,7 @@ class TornSegment(DamagedSegment):
 
 @dataclass(frozen=True, slots=True)
 class Batch:
-    """A batch is a validated frame with its position in the file."""
+    """A validated frame of a segment, with its byte position in the file."""
 
     position: int
     header: BatchHeader
@@ -100,7 +100,7 @@ class SegmentBatches:
         self.end = self.info.base_offset
         """The log position at which the batches so far end."""
         self.slot_bits = _slot_bits(first_frame, self.info) if slot_bits is None else slot_bits
-        """As in `GroupCreation`, or None if the file does not begin with a batch that says so."""
+        """The log's slot bits, as in `GroupCreation`, or None if no valid first batch gives them."""
         self.position = SEGMENT_INFO_BYTES
         """The byte at which the next batch begins."""
         self._term = 0

@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 AGAIN: Final = "run the command again to resume"
 
 Wait = Callable[[VoterTracker | DrainTracker, str], Awaitable[None]]
-"""A function that waits for a tracker's work. If it times out, its message ends with the text."""
+"""A function that waits for a tracker to finish. The string is the advice for a timeout."""
 
 
 async def planned(admin: Admin, old: int, new: int) -> list[str]:

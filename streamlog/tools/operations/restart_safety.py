@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 
 async def risks(admin: Admin, nodes: Selection) -> list[str]:
-    """Describe what would lose its majority if the nodes stopped.
+    """Describe each partition, or the metadata, that would lose its majority if the nodes stopped.
 
     Raises ClientError or CommandFailed.
     """

@@ -1,4 +1,4 @@
-"""Sends outbox rows in batches that any reader can send again or find in the log."""
+"""Sends outbox rows in batches that any later outbox reader can send again or find in the log."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ Content = tuple[bytes | None, bytes | None, Headers]
 
 
 class Batch(NamedTuple):
-    """A batch's identity, which is stored as the mark of its rows.
+    """The identity of a batch of outbox rows. It is stored as JSON in their column `batch`.
 
     Invariant: the batch is not in the log before the offset `start`.
     """
@@ -58,7 +58,7 @@ def as_bytes(content: str | bytes | None) -> bytes | None:
 
 
 def content_of(row: Row) -> Content:
-    """Return what the row's record holds, without the reader's own header."""
+    """Return the key, value and headers of the row's record, without the `outbox.id` header."""
     headers = tuple((name, as_bytes(value)) for name, value in row.headers or ())
     return as_bytes(row.key), as_bytes(row.value), headers
 
@@ -137,9 +137,7 @@ class Batches:
         return found
 
     async def send(self, batch: Batch, rows: Sequence[Row]) -> None:
-        """Make one attempt to send the batch. Only a reader that still has the lock may make
-        another.
-        """
+        """Make one attempt to send the batch. Only the holder of the table's lock may try again."""
         entry = pb.ProduceEntry(topic_id=batch.topic_id, batch=self._framed(batch, rows))
         if (address := self._metadata.leader_address(batch.topic_id, batch.partition)) is None:
             raise ConnectionLost(f"partition {batch.partition} has no leader", retriable=True)

@@ -1,7 +1,7 @@
-"""Marks rows with a batch, sends it, and deletes them.
+"""Moves rows from the outbox table to topics: marks them with a batch, sends it, and deletes them.
 
 A round has two transactions. The first commits the marks. The second locks the rows, sends them and
-deletes them, so that nobody can update a row while it is on its way. Neither waits for a row that
+deletes them, so that nobody can update a row while it is being sent. Neither waits for a row that
 another transaction has locked.
 
 Invariants: a row is sent only in the batch that its committed mark names. No new batch is made for a
@@ -39,22 +39,22 @@ LOCKED: Final = "another transaction has locked it; trying again"
 
 @dataclass(slots=True, eq=False)
 class _Move:
-    """A move is the state of one batch during a round."""
+    """The state of one batch of rows during a round."""
 
     batch: Batch
     rows: list[Row]
-    """All rows that have its mark, or are to get it."""
+    """All rows that are marked with the batch, or are about to be."""
     to_send: list[Row]
-    """These rows still fit the batch. An update may have changed the key or size of others."""
+    """The rows that still fit the batch. An update may have changed the key or size of others."""
     is_new: bool
     end: int = 0
     """The end of the partition before this round looked for the batch."""
     stored: Counter[Content] = field(default_factory=Counter)
-    """This counts the records of the batch that the log already has."""
+    """The batch's records that are already in the log, counted by their content."""
 
 
 class Reader:
-    """Moves rows for as long as one database session lasts."""
+    """Moves rows from the outbox table to topics, for as long as one database session lasts."""
 
     def __init__(self, table: Table, batches: Batches, note: Note) -> None:
         self._table, self._batches, self._note = table, batches, note
@@ -164,7 +164,7 @@ class Reader:
         return moves
 
     async def _look_up(self, move: _Move) -> bool:
-        """Find out what the log has of a batch. Return False if the cluster did not say."""
+        """Look for the batch's records in the log. Return False if the cluster did not answer."""
         if not move.batch.topic:  # Its topic was recreated, or its rows now name another.
             return True
         try:
@@ -214,7 +214,10 @@ class Reader:
         return available
 
     def _holds_all(self, move: _Move, locked: Locked) -> bool:
-        """Return whether a whole batch is as it was read. If not, a later round reads it again."""
+        """Return whether all rows of a batch are locked by this reader, and unchanged.
+
+        If they are not, a later round reads them again.
+        """
         for row in move.rows:
             if row.id in locked.busy:
                 self._hold(row.topic, row, f"of its topic: {LOCKED}")
@@ -267,6 +270,7 @@ class Reader:
         self._hold(row.topic, row, f"of its topic: {str(error) or 'no answer in time'}; {advice}")
 
     def _hold(self, what: str | RowId, row: Row, why: str) -> None:
+        """Postpone a topic or a row until the next retry, and report the reason once."""
         if what not in self._held and self._held_before.get(what) != why:
             self._note(f"row {row.id} for {row.topic[:249]!r} waits, with the later rows {why}")
         self._held.setdefault(what, why)

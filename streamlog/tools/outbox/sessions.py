@@ -1,4 +1,4 @@
-"""Keeps a session with PostgreSQL for the reader, and waits out whatever interrupts it."""
+"""Keeps the outbox reader connected to PostgreSQL, and reconnects after errors."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from streamlog.tools.outbox.table import Table, TableChanged
 from streamlog.tools.reporting import Note
 
 START_S: Final = 30.0
-"""How long the first connection is tried when nothing says whether waiting helps."""
+"""How long the first connection is retried after an error that may or may not be temporary."""
 
 # A failed connection has no SQLSTATE, so only its text tells the cause.
 _WRONG_DSN: Final = re.compile(

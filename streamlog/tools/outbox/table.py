@@ -33,7 +33,9 @@ CREATE INDEX ON {table} (topic) WHERE batch IS NOT NULL;"""
 ROUND_ROWS: Final = 2_000
 ROUND_BYTES: Final = 4 << 20
 ROW_BYTES_MAX: Final = 16 << 20
-"""No topic accepts a larger record. A larger row is read without its content, and ends its round.
+"""The size above which no topic accepts a record.
+
+A larger row is read without its content, and ends its round.
 """
 SESSION_TIMEOUT_MS: Final = 10_000
 LOCK_CLASS: Final = int.from_bytes(b"SLOB")
@@ -89,7 +91,7 @@ _ID_TYPES: Final = {types[name].oid: name for name in ("int2", "int4", "int8", "
 
 
 class Row(NamedTuple):
-    """A row as it was read."""
+    """A row of the outbox table, as it was read."""
 
     id: RowId
     topic: str
@@ -99,15 +101,16 @@ class Row(NamedTuple):
     """The headers, or None if the column holds something other than a JSON object."""
     size_bytes: int
     batch: str | None
-    """The row's mark. A row that has one may have been sent."""
+    """The mark that names the row's batch, or None. A marked row may have been sent."""
     version: int = 0
     """A hash of the content, which shows whether the row was updated since."""
 
 
 class Locked(NamedTuple):
-    """`Table.lock` returns this. A row that was updated or deleted is in neither set."""
+    """The result of `Table.lock`. A row that was updated or deleted meanwhile is in neither set."""
 
     ours: set[RowId]
+    """The rows that this transaction has locked, and that are unchanged."""
     busy: set[RowId]
     """The rows that another transaction has locked."""
 
@@ -158,7 +161,7 @@ def connection_options(dsn: str) -> dict[str, Any]:
 
 
 class Table:
-    """The table as one session sees it. `name` is quoted. Methods raise psycopg.Error."""
+    """The outbox table in one database session. `name` is quoted. Methods raise psycopg.Error."""
 
     def __init__(self, connection: AsyncConnection, name: str) -> None:
         self._connection, self.name = connection, name
@@ -168,7 +171,7 @@ class Table:
 
     @property
     def has_order(self) -> bool:
-        """Whether ids tell in which order the rows were inserted."""
+        """Whether the ids give the order in which the rows were inserted."""
         return self._parts["id"] != "uuid"
 
     async def try_lock(self) -> bool:
@@ -208,7 +211,7 @@ class Table:
 
     @asynccontextmanager
     async def lock(self, rows: Sequence[Row]) -> AsyncIterator[Locked]:
-        """Run a transaction that holds those of the rows that are unchanged and not locked."""
+        """Run a transaction that locks the given rows, except changed ones and those locked by others."""
         async with self._connection.transaction():
             now = {id_: state for id_, *state in await self._run(_LOCK, [row.id for row in rows])}
             ours = {row.id for row in rows if now.get(row.id) == [row.batch, row.version]}

@@ -20,7 +20,7 @@ SUSPECTS_MAX: Final = 65_536
 
 
 class Suspects:
-    """The messages of all crashed processes. Only the parent adds to them."""
+    """The checksums of the messages that crashed processes held. Only the parent adds to them."""
 
     def __init__(self) -> None:
         self._checksums = RawArray(c_uint32, SUSPECTS_MAX)
@@ -60,6 +60,6 @@ class HeldMessages:
         return message.deliveries > 1 and checksum in self._suspects
 
     def note_crash(self) -> None:
-        """Make the messages suspects. The parent calls this after the process has crashed."""
+        """Mark the held messages as suspects. The parent calls this after the process has crashed."""
         for checksum in set(self._checksums) - {0}:
             self._suspects.add(checksum)

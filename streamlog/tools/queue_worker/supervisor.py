@@ -116,7 +116,7 @@ class Supervisor:
             self._children.append(_Child(child, ours, held))
 
     def _attend(self, child: _Child) -> None:
-        """Read what a child reports, and deal with its end."""
+        """Read a child's reports. If the child has ended, replace it or stop all the others."""
         pipe, code = child.pipe, child.process.exitcode
         try:
             while not pipe.closed and pipe.poll():

@@ -23,17 +23,17 @@ from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.tools.queue_worker.crash_suspects import HeldMessages
 
 READY: Final = "ready"
-"""A child reports this when it has imported the handler."""
+"""The report that a child sends when it has imported the handler."""
 REPLACE: Final = "replace"
-"""A child reports this when it stops although the command goes on."""
+"""The report that a child sends when it stops, but should be replaced."""
 EXITING: Final = "exiting"
-"""A child reports this when it ends by itself. An end without this report is a crash."""
+"""The report that a child sends when it exits by itself. An exit without it is a crash."""
 LOGGED_FIELDS: Final = ("callback", "topic", "partition", "offset", "deliveries", "reason", "error")
 
 
 @dataclass(frozen=True, slots=True)
 class Assignment:
-    """An assignment tells each process which handler to run on which queue, and how."""
+    """The options of a worker process: which handler to run on which queue, and how."""
 
     connection: Callable[[], dict[str, Any]]
     """A function that can be pickled and returns the arguments with which a client connects."""
@@ -74,7 +74,7 @@ def run_worker_process(assignment: Assignment, parent: Connection, held: HeldMes
 
 
 def _end_with(parent: Connection) -> None:
-    """Shut down gracefully if the parent is killed. It never writes, so this waits for its end."""
+    """Shut down gracefully when the parent dies. It never writes, so the read ends only then."""
     with suppress(EOFError, OSError):
         parent.recv()
     os.kill(os.getpid(), signal.SIGTERM)
@@ -86,7 +86,7 @@ def _report(parent: Connection, report: object) -> None:
 
 
 class _Worker:
-    """The handler with its queue. Raises CommandFailed if a name cannot be imported."""
+    """Runs the user's handler on the queue. Raises CommandFailed if a name cannot be imported."""
 
     def __init__(self, assignment: Assignment, parent: Connection, held: HeldMessages) -> None:
         from streamlog.client.handler_threads import check_handler
@@ -109,7 +109,7 @@ class _Worker:
         }
 
     def run(self) -> None:
-        """Work with the client that suits the handler."""
+        """Process messages with the asynchronous or the blocking client, whichever the handler needs."""
         from streamlog.client.sync import Queue
 
         handler = self._handler

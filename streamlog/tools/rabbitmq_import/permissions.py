@@ -54,13 +54,13 @@ _UNRESTRICTABLE: Final = (
 
 
 class Match(NamedTuple):
-    """A name, or all names that begin with it."""
+    """A pattern that an ACL can express: an exact name, or a prefix."""
 
     name: str
     prefixed: bool
 
     def covers(self, name: str) -> bool:
-        """Return whether this matches a name."""
+        """Return whether this name or prefix matches `name`."""
         return name.startswith(self.name) if self.prefixed else name == self.name
 
 
@@ -91,7 +91,7 @@ def matches_of(pattern: str, *, may_be_empty: bool = False) -> tuple[list[Match]
 
 
 def _alternatives(pattern: str) -> list[str]:
-    """Multiply out the groups of a pattern. Return nothing if it is too complex for that."""
+    """Expand the groups of a pattern into plain alternatives, or return [] if it is too complex."""
     if re.search(r"\[|\\[()|\\Q]|\\$", pattern):
         return []
     texts, done = [f"({pattern})"], list[str]()

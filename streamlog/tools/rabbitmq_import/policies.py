@@ -44,7 +44,7 @@ _UNREADABLE: Final = "The patterns of these policies cannot be read, so they are
 
 
 class Policies:
-    """The policies of one file. It reports their effects to the plan."""
+    """Turns the policies of one file into arguments, and adds remarks about them to the plan."""
 
     def __init__(self, definitions: Definitions, plan: Plan, *, applies: bool) -> None:
         self._plan, self._applies = plan, applies

@@ -35,11 +35,11 @@ _DEFAULT_TYPE: Final = (
 )
 _PARAMETERS: Final = "Shovels, federation, limits and other parameters are left out."
 _OWN_PARAMETERS: Final = ("cluster_name", "cluster_tags", "internal_cluster_id")
-"""RabbitMQ sets these by itself."""
+"""The global parameters that RabbitMQ sets by itself, and that are therefore not reported."""
 
 
 def plan_of(definitions: Definitions, *, applies_policies: bool, with_users: bool) -> Plan:
-    """Return the steps that take the definitions over, and remarks about all the rest."""
+    """Return a plan with a step for each definition to import, and remarks about the others."""
     plan, left_out = Plan(), set[tuple[str, str, str]]()
     policies = Policies(definitions, plan, applies=applies_policies)
     used = (e["vhost"] for n in ("exchanges", "queues", "bindings") for e in definitions[n])

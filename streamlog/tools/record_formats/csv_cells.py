@@ -46,17 +46,17 @@ _GROUPED: Final = {
     for mark, other in (".,", ",.")
 }
 _EITHER: Final = re.compile(r"-?[1-9][0-9]{0,2}[.,][0-9]{3}")
-"""It is a fraction in some countries, and a thousand times as much in others."""
+"""Matches a number such as 1,234, which is a fraction in some countries and an integer in others."""
 _ADDRESS: Final = re.compile(r"[0-9]{1,3}(\.[0-9]{3}){3}")
 _DECORATED: Final = re.compile(
     r"[-\u2212(]?[$\u20ac\u00a3\u00a5]? ?[\d.,]*\d ?[-)%$\u20ac\u00a3\u00a5]?|\d[\d.,]* [^\W\d]{1,4}"
 )
-"""A number with a currency, a unit, or the sign of an accountant."""
+"""Matches a number with a currency, a unit, or an accountant's sign such as parentheses."""
 _LOOSE: Final = re.compile(r"([-+\u2212]?)0*([0-9]*)(?:\.([0-9]*))?([eE][-+]?[0-9]{1,2})?")
 
 
 class Column:
-    """One column, with what its cells have shown so far."""
+    """Converts the cells of one CSV column to JSON, and learns its decimal mark from them."""
 
     def __init__(
         self,
@@ -84,7 +84,7 @@ class Column:
         self._noted: set[str] = set()
 
     def learn(self, cell: str) -> None:
-        """Take the decimal mark from a cell that can be read in only one way."""
+        """Infer the column's decimal mark from the cell, if the cell is unambiguous."""
         if self._mark is None and not _EITHER.fullmatch(cell):
             self._mark = next((m for m in ".," if m in cell and _PLAIN[m].fullmatch(cell)), None)
 

@@ -24,11 +24,11 @@ from streamlog.tools.record_formats.parser import LineUnreadable, ParsedRecord, 
 from streamlog.tools.record_formats.record_fields import RecordFields, field_named
 
 FIRST_LINES: Final = 2
-"""The reader waits for the header and one more line before it chooses the delimiter."""
+"""The lines to wait for before choosing the delimiter: the header and one more."""
 SAMPLE_LINES: Final = 20
-"""Up to this many lines, as far as they have arrived, show the delimiter and a title."""
+"""The most lines that are examined to detect the delimiter, and a title above the header."""
 SAMPLE_ROWS: Final = 1_000
-"""Up to this many rows, as far as they have arrived, show the decimal marks."""
+"""The most rows that are examined to detect the decimal marks."""
 
 _OTHER_FILES: Final = {
     b"PK\x03\x04": "a spreadsheet (xlsx, ods) or a ZIP archive; save the sheet as CSV",
@@ -41,15 +41,15 @@ _OTHER_FILES: Final = {
 }
 _DELIMITER_LINE: Final = re.compile(rb'"?sep=([^"\r\n])"?[,;\t]*\s*', re.IGNORECASE)
 _DATA: Final = re.compile(r"-?[0-9][0-9.,:/T Z+-]*")
-"""A number or a date."""
+"""Matches a number or a date, which is unlikely to be the name of a column."""
 _TOTAL: Final = re.compile(r"(grand |sub)?totals?:?|sum:?", re.IGNORECASE)
 _FORCED_TEXT: Final = re.compile(r'="([^"]*)"')
-"""Exports write ="007" to keep a spreadsheet from dropping the zeros."""
+"""Matches ="007", which exports write to keep a spreadsheet from dropping the zeros."""
 
 
 @dataclass(frozen=True, slots=True)
 class CsvOptions:
-    """These options describe the file. The reader detects those that are None."""
+    """The user's description of a CSV file. The reader detects the options that are None."""
 
     delimiter: str | None = None
     columns: Sequence[str] | None = None
@@ -62,15 +62,15 @@ class CsvOptions:
 
 
 class CsvInput(Input):
-    """Splits the input into rows, and makes a record of each.
+    """Splits CSV input into rows, and converts each row to a record.
 
-    There is one item for each line, as with `RowSplitter`. Lines that are no data are empty items.
+    There is one item for each line, as with `RowSplitter`. A line without data is an empty item.
     """
 
     def __init__(
         self, options: CsvOptions, fields: RecordFields, note: Callable[[str], None]
     ) -> None:
-        """`note` is called with what the user should know. Raises CommandFailed."""
+        """Create a reader that passes remarks for the user to `note`. Raises CommandFailed."""
         self._options, self._fields, self._note = options, fields, note
         self._text = Utf8Blocks(options.encoding)
         self._delimiter = options.delimiter
@@ -86,7 +86,7 @@ class CsvInput(Input):
         """Each column, with its name as JSON and a colon. A column without a name has an empty text."""
         self._named_width = 0
         self._indexes: dict[str, int] = {}
-        """The columns that `--key-field` and `--timestamp-field` name."""
+        """The index of each column that `--key-field` or `--timestamp-field` names."""
         self._repeats_header = False
         self._has_totals = False
 
@@ -155,7 +155,7 @@ class CsvInput(Input):
         assert self._rows is not None
         sample: list[tuple[int, list[str]]] = []
         for number, row in enumerate(rows[:SAMPLE_ROWS], line):
-            with suppress(LineUnreadable):  # It is reported when its turn comes.
+            with suppress(LineUnreadable):  # `parse` reports a bad row later.
                 if any(cells := self._rows.cells(row)):
                     sample.append((number, cells))
         where = "--columns"
@@ -197,7 +197,7 @@ class CsvInput(Input):
             )
         if numbers := [name for name in names if _DATA.fullmatch(name)]:
             self._note(f"the header names a column {shown(numbers[0])}; {no_header}")
-        if not names[0]:  # pandas and R write their row labels so.
+        if not names[0]:  # pandas and R leave the column of row labels unnamed.
             names[0] = "column_1"
             self._note("the first column has no name, so it is stored as 'column_1'")
         return names

@@ -29,7 +29,7 @@ class RowSplitter:
         """Split at the given delimiter, which is one character."""
         self.delimiter = delimiter
         self.error = ""
-        """Why there is no row after the last one."""
+        """Why the input cannot be read beyond the last returned row, or ""."""
         escaped = re.escape(delimiter)
         # A quote opens a cell only at the cell's start: 5" is an ordinary text.
         self._closing_quotes = re.compile(
@@ -89,7 +89,7 @@ class RowSplitter:
 
 
 def detect_delimiter(lines: Sequence[bytes]) -> str:
-    """Return the delimiter that the first lines show. Raises LineUnreadable if several fit."""
+    """Detect the delimiter from the first lines. Raises LineUnreadable if several fit."""
     text = _QUOTED.sub("", b"".join(lines).decode(errors="replace"))
     header, *rows = [row for row in re.split("[\r\n]", text) if row.strip()] or [""]
     found = [each for each in DELIMITERS if each in header]

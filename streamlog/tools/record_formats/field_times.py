@@ -26,7 +26,7 @@ _UNITS: Final = {
 }
 """Milliseconds in each unit."""
 _UNIT_BY_DIGITS: Final = {10: "s", 13: "ms", 16: "us", 19: "ns"}
-"""Unix times have these lengths from the year 2001 to the year 2286."""
+"""The unit of a Unix time by its number of digits, which holds from the year 2001 to 2286."""
 _NUMBER: Final = re.compile(r"([0-9]{1,19})(\.[0-9]{1,9})?")
 _EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 

@@ -24,13 +24,13 @@ from streamlog.tools.record_formats.parser import LineUnreadable
 
 BLOCK_BYTES: Final = 256 * 1024
 BLOCKS_AHEAD: Final = 4
-"""The reader waits when this many blocks are read but not yet processed."""
+"""The most blocks that are read ahead of their processing."""
 LINE_BYTES_MAX: Final = 64 * 1024 * 1024
-"""No batch holds a longer line. Such a line ends the command instead of filling the memory."""
+"""The longest line. No batch could hold a longer one, so it ends the command before memory fills."""
 BLANK_LINES_MAX: Final = 100_000
 """The most blank lines that are held back until it is known whether the input ends with them."""
 _CONTROLS: Final = re.compile(rb"[\x00-\x08\x0b\x0c\x0e-\x1f]")
-"""These control characters do not occur in text."""
+"""Matches the control characters that do not occur in text."""
 
 
 def open_input(file: Path | None) -> int:
@@ -48,19 +48,22 @@ def open_input(file: Path | None) -> int:
 
 
 class Input(ABC):
-    """Cuts the blocks of an input into items, which are numbered from 1. An item is one record at most."""
+    """Splits blocks of input into items, such as lines. Each item gives at most one record.
+
+    Items are numbered from 1.
+    """
 
     unit = "line"
-    """Messages call an item by this word. The option `--from-UNIT` resumes at one of them."""
+    """The word for an item in messages, and in the option `--from-UNIT` that resumes at an item."""
     error = ""
-    """Why there is no item after the last one."""
+    """Why the input cannot be read beyond the last returned item, or ""."""
 
     @abstractmethod
     def feed(self, block: bytes) -> list[bytes]:
         """Return the items that are complete now. An empty block ends the input."""
 
     def place(self, number: int) -> str:
-        """Name an item of the last `feed`, or the one after them, for a message."""
+        """Describe where an item is, such as "line 7". It is from the last `feed`, or the next one."""
         return f"{self.unit} {number}"
 
 

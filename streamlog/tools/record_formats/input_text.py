@@ -31,7 +31,7 @@ class Utf8Blocks:
     """
 
     def __init__(self, encoding: str | None = None) -> None:
-        """Take the input's encoding, or None. Raises CommandFailed if it is unknown."""
+        """Create a converter for the given encoding, if any. Raises CommandFailed if it is unknown."""
         self._encoding = encoding
         self._head: bytes | None = b""
         """The first bytes, until they show whether there is a byte-order mark."""

@@ -33,10 +33,11 @@ from streamlog.tools.record_formats.record_fields import RecordFields, field_nam
 
 _LINE_BREAK: Final = re.compile(rb"[\r\n][ \t\r\n]*")
 DROPPED_NAMES_MAX: Final = 100
-"""After notes about this many fields, further ones get none."""
+"""The most dropped fields that are reported in notes."""
 
 
 def without_repeats(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+    """Build a JSON object from its pairs. Raises LineUnreadable if a name occurs twice."""
     fields = dict(pairs)
     if len(fields) < len(pairs):
         seen: set[str] = set()
@@ -58,7 +59,7 @@ _VALUES: Final = json.JSONDecoder(
     parse_float=str,
     parse_constant=refuse_constant,
 )
-"""Numbers stay text, so that a key has the digits that the file has."""
+"""The decoder for objects that are stored whole. Numbers stay text, so a key keeps its digits."""
 
 
 class JsonInput(Input):
@@ -141,14 +142,17 @@ class JsonInput(Input):
         return objects
 
     def place(self, number: int) -> str:
-        """Name an item of the last `feed`, or the one after them."""
+        """Describe where an item is. It is from the last `feed`, or the next one."""
         if self._objects is None:
             return super().place(number)
         lines = [*self._objects.lines, self._objects.line]
         return f"object {number} (line {lines[number - self._count - 2]})"
 
     def _decide(self, items: list[bytes]) -> None:
-        """Let the first valid object decide, even one that `--from-line` passes over."""
+        """Decide from the first valid object whether objects are records or plain values.
+
+        An object counts even if `--from-line` skips it.
+        """
         for item in items:
             with suppress(LineUnreadable):
                 content = self._load(_RECORDS, item.decode(errors="surrogateescape"))

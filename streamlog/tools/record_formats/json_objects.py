@@ -38,7 +38,7 @@ class ObjectSplitter:
 
     def __init__(self) -> None:
         self.error = ""
-        """Why there is no object after the last one."""
+        """Why the input cannot be read beyond the last returned object, or ""."""
         self.lines: list[int] = []
         """The line on which each object of the last `feed` begins."""
         self.line = 1

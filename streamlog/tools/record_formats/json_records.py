@@ -29,7 +29,7 @@ def has_position(content: dict[str, Any]) -> bool:
 
 
 def lookalike_fields(content: dict[str, Any]) -> list[str]:
-    """Return the fields that are named like a record's origin, but must be the user's own data."""
+    """Return the fields such as "topic" that are the user's data, because the object has no position."""
     if has_position(content):
         return []
     return sorted(content.keys() & _known_fields(content) & (_PLACE | {"broker", "tstype"}))
@@ -54,7 +54,7 @@ def decoded_parts(content: dict[str, Any]) -> list[str]:
 
 
 def foreign_fields(content: dict[str, Any]) -> list[str]:
-    """Return the fields that have no place in a record."""
+    """Return the names of the fields that cannot be stored as any part of a record."""
     known = _known_fields(content)
     foreign = [] if content.keys() <= known else [name for name in content if name not in known]
     encodings = ("key_encoding", "value_encoding")

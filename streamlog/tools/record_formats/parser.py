@@ -46,7 +46,7 @@ class LineUnreadable(Exception):
 
 
 Parser = Callable[[bytes], ParsedRecord | None]
-"""Makes a record of an item of the input, or returns None for one that holds no data."""
+"""A function that converts an input item to a record, or returns None if the item has no data."""
 
 
 def shown(text: str) -> str:

@@ -16,11 +16,11 @@ class RecordFields:
     key: str | None = None
     times: FieldTimes | None = None
     time_is_optional: bool = False
-    """`--timestamp` gives the time of records whose field is empty."""
+    """Whether the time field may be empty, because `--timestamp` gives a default."""
 
     @property
     def names(self) -> list[str]:
-        """The fields that were named."""
+        """The names of the key field and the time field, as far as the user gave them."""
         names = (self.key, None if self.times is None else self.times.field)
         return [name for name in names if name is not None]
 
@@ -42,7 +42,7 @@ class RecordFields:
 
 
 def field_named(name: str, names: Collection[str]) -> str:
-    """Return the one of `names` that is meant, ignoring case if need be. Raises LineUnreadable."""
+    """Find `name` in `names`, ignoring case if there is no exact match. Raises LineUnreadable."""
     if name in names:
         return name
     similar = [each for each in names if each.casefold() == name.casefold()]

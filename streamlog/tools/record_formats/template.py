@@ -24,14 +24,14 @@ _ESCAPED: Final = {b"t": b"\t", b"n": b"\n", b"r": b"\r", b"0": b"\0", b"\\": b"
 
 @dataclass(frozen=True, slots=True)
 class Literal:
-    """A literal is the text between fields."""
+    """The fixed text between the fields of a template."""
 
     text: bytes
 
 
 @dataclass(frozen=True, slots=True)
 class Field:
-    """A field is a percent sign, a letter, and an optional argument in braces."""
+    """A placeholder in a template: a percent sign, a letter, and an optional argument in braces."""
 
     letter: str
     argument: str | None = None

@@ -20,13 +20,13 @@ GROWTH_CHECK_S: Final = 3.0
 
 
 class Sink(Protocol):
-    """A sink is the output for the records. Its methods raise OSError if it fails."""
+    """The output to which `consume` writes records. Its methods raise OSError if it fails."""
 
     async def prepare(self, records: Sequence[ConsumerRecord]) -> None:
-        """Fetch what is needed to write these records."""
+        """Fetch whatever is needed to format these records, such as their schemas."""
 
     def write(self, records: Iterable[ConsumerRecord]) -> None:
-        """Take some records of one partition."""
+        """Write or buffer some records of one partition."""
 
     def flush(self) -> None:
         """Return when all records so far have been written."""
@@ -36,7 +36,7 @@ class Sink(Protocol):
 
 
 class Consumption(ABC):
-    """A consumption polls a consumer and writes its records to a sink. Subclasses decide when it ends."""
+    """One run of `consume`, which copies a consumer's records to a sink. Subclasses decide its end."""
 
     def __init__(self, consumer: Consumer) -> None:
         self._consumer = consumer

@@ -18,7 +18,7 @@ _GIVE_KEYS: Final = (
 
 
 class Deliveries:
-    """This class makes the delivery callbacks of one run, and counts the failures among them."""
+    """Creates the delivery callbacks for one run of `produce`, and counts the failed records."""
 
     def __init__(self, observer: Observer | None) -> None:
         self.failed = 0
@@ -26,7 +26,7 @@ class Deliveries:
         """The number of the first line whose record failed, or 0 if none has."""
         self.first_error: ClientError | None = None
         self.culprit: tuple[int, ClientError] | None = None
-        """The first line for which a node refused a whole batch, and that line's error."""
+        """The first line that caused a node to refuse a whole batch, with that line's error."""
         self._batch_error: ClientError | None = None
         self._batch_index = 0
         self.only_rejections = True
@@ -69,7 +69,7 @@ class Deliveries:
         return error
 
     def _attribute(self, line: int, error: ClientError) -> ClientError:
-        """Reword the error of a batch, because the user knows lines and not places in batches.
+        """Reword the error of a batch for one line, because users know lines, not batch indexes.
 
         The producer reports a batch's records in order, and passes the same error object to each.
         """

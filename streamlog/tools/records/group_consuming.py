@@ -35,7 +35,7 @@ class GroupConsumption(Consumption):
         super().__init__(consumer)
         self._note = note
         self._held = prepare_bounded_read(consumer) if exit_at_end else None
-        """The watch of a read that has an end, or None for an unbounded read."""
+        """Reports open transactions that delay a bounded read. It is None for an unbounded read."""
         self._ends: dict[TopicPartition, int] = {}
         """The end offset of each partition at the time when it was assigned to this member."""
         self._idle_since_s: float | None = None

@@ -27,9 +27,9 @@ from streamlog.tools.records.deliveries import Deliveries
 from streamlog.tools.reporting import Meter, Note
 
 QUIET_S: Final = 1.0
-"""If the command is still waiting this long after Ctrl-C, it prints why."""
+"""How long the command waits after Ctrl-C before it prints why it has not exited yet."""
 BLANKS_KEPT: Final = 1_000_000
-"""The numbers of this many lines without a record are kept, to count records after a failure."""
+"""How many numbers of blank lines are remembered, to count the records after a failure."""
 
 
 class Interrupted(CommandFailed):
@@ -37,13 +37,13 @@ class Interrupted(CommandFailed):
 
 
 class Report(Protocol):
-    """A report shows the user what became of the records."""
+    """The output of `produce`, which shows the user whether and where records were stored."""
 
     wants_deliveries: bool
     """Whether `add` should be called. It costs time for every record."""
 
     def add(self, number: int, metadata: RecordMetadata | None, error: ClientError | None) -> None:
-        """Take the result of the record of a line."""
+        """Report where the record of one line was stored, or why it failed."""
 
     def check(self) -> None:
         """Raise BrokenPipeError if nobody reads the report any more."""
@@ -75,8 +75,11 @@ class Production:
         report: Report,
         note: Note,
     ) -> None:
-        """`separator` is what every line should have, so that its record has a key. `start` is the
-        unit and the number of the first item to send, as `--from-line` or `--from-object` gave it."""
+        """Prepare the run.
+
+        `separator` is the key separator that every line should have. `start` is the unit and the number
+        of the first item to send, as `--from-line` or `--from-object` gave it.
+        """
         self._producer = producer
         self._writer = writer
         self._input = splitter

@@ -43,11 +43,11 @@ _OF_QUEUE: Final = (
 
 @dataclass
 class Config:
-    """The entities of a file, by their names in the core."""
+    """The Service Bus entities of a file, under their names in the messaging core."""
 
     topics: list[str] = field(default_factory=list)
     queues: dict[str, Table] = field(default_factory=dict)
-    """The arguments of queues and subscriptions, each after those of its dead-letter queue."""
+    """The arguments of each queue and subscription. Each follows its own dead-letter queue."""
     rules: dict[str, dict[str, Table]] = field(default_factory=dict)
     """The arguments of each subscription's bindings, by the names of the rules."""
     unsupported: list[str] = field(default_factory=list)
@@ -75,6 +75,8 @@ def refusal_text(problems: list[str]) -> str:
 
 
 class _Reader:
+    """Builds a `Config` from the file's JSON value, and collects all of the file's problems."""
+
     def __init__(self) -> None:
         self.config, self.problems = Config(), list[str]()
 

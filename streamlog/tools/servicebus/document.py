@@ -25,7 +25,7 @@ _DURATIONS: Final = (
     re.compile(rf"P(?=.)(?:{_N}D)?(?:T(?=.)(?:{_N}H)?(?:{_N}M)?(?:{_N}S)?)?", re.IGNORECASE),
     re.compile(rf"(?:([0-9]{{1,8}})\.)?([0-9][0-9]?):([0-9][0-9]):{_N}"),
 )
-"""ISO 8601 and .NET's TimeSpan both give days, hours, minutes and seconds."""
+"""The patterns for ISO 8601 and .NET's TimeSpan. Both capture days, hours, minutes and seconds."""
 _UNITS_MS: Final = (86_400_000, 3_600_000, 60_000, 1_000)
 _TYPES: Final = {
     str: "text", bool: "true or false", int: "a whole number", dict: "an object", list: "a list",

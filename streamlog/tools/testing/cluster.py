@@ -58,11 +58,11 @@ NODE_DEFAULTS = {
 }
 NODE = 1
 LOG_PORTS = 3
-"""A node's first ports are for gRPC, for health checks and for Kafka's clients."""
+"""The number of ports before the messaging ports: for gRPC, health checks and Kafka's clients."""
 PORTS_PER_NODE = LOG_PORTS + len(MESSAGING_PORTS) + 1
-"""The last port is for the reservation."""
+"""The size of a node's block of ports. The last port is bound to reserve the block."""
 RESERVATIONS_MAX = 100
-"""The ports of this many earlier nodes stay reserved, because clients may still be calling them."""
+"""How many earlier nodes keep their ports reserved, because clients may still be calling them."""
 POLICY = CallPolicy(request_timeout_ms=5_000, total_timeout_ms=5_000)
 DISCONNECT_WAIT_S = 0.5
 POLL_S = 0.01

@@ -95,6 +95,7 @@ def _type(fields: Fields) -> ResourceType:
 
 
 def _done(visit: Visit, change: AccessChange) -> Response:
+    """Redirect to the page, with a message that lists the added and removed entries."""
     sentences = [
         f"{verb}: {'; '.join(map(str, entries))}."
         for verb, entries in (

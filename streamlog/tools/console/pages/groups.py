@@ -100,7 +100,7 @@ async def reset(visit: Visit) -> Response:
 
 
 async def _held_record(visit: Visit, stall: Stall) -> Survey[Opened | None] | None:
-    """Read the record of the first holding, unless there is none or it is a batch."""
+    """Read the first record that a member holds unfinished, unless it holds none or a whole batch."""
     if not stall.holdings or not stall.holdings[0].is_one_record:
         return None
     held = stall.holdings[0].records
@@ -115,6 +115,7 @@ async def _held_record(visit: Visit, stall: Stall) -> Survey[Opened | None] | No
 
 
 async def _changes(visit: Visit, group: GroupDescription) -> list[dict[str, Any]]:
+    """Return a row for each partition whose committed offset the requested reset would change."""
     topic, number = visit.query["topic"], visit.query.number("partition")
     place = visit.query.place("to")
     pairs = [

@@ -189,6 +189,7 @@ def _arguments(visit: Visit) -> dict[str, Any]:
 
 
 def _only(visit: Visit, kind: str, found: Sequence[T]) -> T:
+    """Return the queue or exchange that the query names, or raise a ClientError if none was found."""
     if not found:
         vhost, name = _vhost(visit.query), visit.query[kind]
         reason = Reason.UNKNOWN_QUEUE if kind == QUEUE else Reason.UNKNOWN_EXCHANGE
@@ -199,6 +200,7 @@ def _only(visit: Visit, kind: str, found: Sequence[T]) -> T:
 
 
 def _confirmed(visit: Visit, kind: str) -> str:
+    """Return the name of the queue or exchange. Raises ValueError unless the visitor has typed it."""
     if visit.form["confirm"].strip() != (name := visit.query[kind]).strip():
         raise ValueError(f"type {name} to confirm; nothing was changed")
     return name

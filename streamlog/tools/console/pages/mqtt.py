@@ -23,7 +23,7 @@ async def overview(visit: Visit) -> Response:
 
 
 async def bind(visit: Visit) -> Response:
-    """Connect a topic in either direction."""
+    """Create a binding from an MQTT topic filter to a topic, or from a topic to MQTT."""
     is_new = await visit.admin.bind_mqtt(**_binding(visit))
     return visit.done(f"The binding {'was created' if is_new else 'exists already'}.", visit.path)
 

@@ -16,7 +16,7 @@ GROUPS_SHOWN: Final = 5
 
 
 async def overview(visit: Visit) -> Response:
-    """Show the overview. Each part has its own survey, so a slow or failed one blocks no other."""
+    """Show the overview. Each part has its own background query, so a slow one blocks no other."""
     cluster = await visit.survey("cluster", visit.admin.describe_cluster)
     # The nodes are part of the survey's key, so a cached "Healthy" never appears beside a dead node.
     nodes = cluster.value and cluster.value.nodes

@@ -165,7 +165,7 @@ async def _count(visit: Visit, name: str, where: DeadLetterFilter) -> int:
 
 
 def _shortened(letter: DeadLetter) -> DeadLetter:
-    """Drop a dead letter's contents, because a survey keeps its result in memory."""
+    """Drop a dead letter's contents, because the result of a background query stays in memory."""
     return replace(letter, key=None, value=None, headers=())
 
 

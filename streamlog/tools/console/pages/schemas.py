@@ -30,7 +30,7 @@ FORMATS: Final = {"AVRO": "Avro", "PROTOBUF": "Protobuf", "JSON": "JSON Schema"}
 
 @dataclass(slots=True)
 class Details:
-    """What a list shows of a subject besides its latest version. An unknown part is None."""
+    """The format and configuration of a subject, for the list of subjects. An unknown one is None."""
 
     format: str | None = None
     config: SubjectConfig | None = None
@@ -115,7 +115,7 @@ async def _subjects(admin: Admin, prefix: str = "") -> tuple[list[SubjectVersion
 
 
 def _belongs(subject: str, topic: str) -> bool:
-    """Match TOPIC-key, TOPIC-value and TOPIC-RECORD, where a record's name has no hyphen."""
+    """Return whether a subject is TOPIC-key, TOPIC-value or TOPIC-RECORD, with no hyphen in RECORD."""
     return subject.rpartition("-")[0] == topic
 
 

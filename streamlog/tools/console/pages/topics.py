@@ -65,7 +65,7 @@ async def heading(visit: Visit) -> dict[str, Any]:
 
 
 async def figures(visit: Visit) -> dict[str, Any]:
-    """Return the topic's size and rate for that heading.
+    """Return the topic's size and rate, for the heading of its pages.
 
     Call this last, so that the page's other requests do not wait behind these surveys.
     """
@@ -80,7 +80,7 @@ async def figures(visit: Visit) -> dict[str, Any]:
 
 
 async def partitions(visit: Visit) -> Response:
-    """Show the topic's traffic, and the replicas of each partition with their cleaning."""
+    """Show the topic's traffic, and the replicas of each partition with their compaction status."""
     top = await heading(visit)
     name, admin = top["topic"].name, visit.admin
     shown = visit.paged(top["topic"].partitions)

@@ -84,7 +84,7 @@ def compaction_blocks_readers(facts: Facts) -> Iterator[Symptom]:
 
 
 def cleaner_failing(facts: Facts) -> Iterator[Symptom]:
-    """Find the replicas whose last pass failed."""
+    """Find the replicas whose last cleaning pass failed."""
     for replica, cleaning in _in_state(facts, State.FAILING):
         yield Symptom(
             f"node {replica.node_id} cannot clean {_name(replica)}: {cleaning.failure}",
@@ -94,7 +94,7 @@ def cleaner_failing(facts: Facts) -> Iterator[Symptom]:
 
 
 def cleaner_behind(facts: Facts) -> Iterator[Symptom]:
-    """Find the replicas for which a pass has been due for long."""
+    """Find the replicas whose cleaning pass is long overdue."""
     for replica, cleaning in _in_state(facts, State.BEHIND):
         yield Symptom(
             f"the cleaning of {_name(replica)} on node {replica.node_id} has been due for"

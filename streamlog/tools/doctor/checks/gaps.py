@@ -32,7 +32,7 @@ def login_refused(facts: Facts) -> Iterator[Symptom]:
 
 
 def not_permitted(facts: Facts) -> Iterator[Symptom]:
-    """Report what the user lacks the permission to see."""
+    """Report the parts of the cluster that were not checked because the user may not see them."""
     denied = [gap for gap in facts.gaps if gap.cause is Cause.RIGHTS]
     if undescribed := [gap for gap in denied if not gap.subject.startswith(DEAD_LETTERS)]:
         user = facts.principal.removeprefix(USER)

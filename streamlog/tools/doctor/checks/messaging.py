@@ -22,7 +22,7 @@ CATALOG_PERCENT_MAX: Final = 80
 
 
 def queue_without_host(facts: Facts) -> Iterator[Symptom]:
-    """Find the queues that no node runs, also behind topic sources and delayed exchanges."""
+    """Find the queues that no node runs, including those of topic sources and delayed exchanges."""
     by_cause: dict[str, list[str]] = {}
     for label, why, _ in _having(facts, "no_host"):
         by_cause.setdefault(why, []).append(label)
@@ -58,7 +58,7 @@ def messages_without_consumers(facts: Facts) -> Iterator[Symptom]:
 
 
 def old_message_holds_disk(facts: Facts) -> Iterator[Symptom]:
-    """Find the queues whose topics mostly keep finished messages, behind an old unfinished one."""
+    """Find the queues in which one old message keeps many finished messages on disk."""
     leaders = {each.topic: each for each in facts.replicas if each.role == "leader"}
     for queue, age_ms in _with_old_messages(facts):
         if queue.ready is None or (log := leaders.get(queue.topic)) is None:
@@ -209,7 +209,7 @@ def _with_old_messages(facts: Facts) -> list[tuple[MessagingQueue, int]]:
 def _having(
     facts: Facts, kind: str
 ) -> list[tuple[str, str, Exchange | MessagingQueue | MessagingBinding]]:
-    """Return the label and the explanation of everything that has this kind of problem."""
+    """Return the label, the explanation and the object for each thing with this kind of problem."""
     labelled: list[tuple[str, Exchange | MessagingQueue | MessagingBinding]] = [
         *((_label("queue", each), each) for each in facts.messaging.queues if each.problems),
         *((_label("exchange", each), each) for each in facts.messaging.exchanges if each.problems),

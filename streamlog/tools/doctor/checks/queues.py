@@ -55,7 +55,7 @@ def queue_near_retention(facts: Facts) -> Iterator[Symptom]:
 
 
 def queue_without_owner(facts: Facts) -> Iterator[Symptom]:
-    """Find the queues that work without anybody's permissions in a cluster that has logins."""
+    """Find the queues that have no owner, and so escape permission checks, in a cluster with logins."""
     for queue in _of_users(facts) if facts.principal.startswith(USER) else ():
         if not queue.owner:
             yield Symptom(
@@ -97,7 +97,7 @@ def queue_without_workers(facts: Facts) -> Iterator[Symptom]:
 
 
 def _of_users(facts: Facts) -> list[QueueDescription]:
-    """Leave out the native queues of the messaging core, which have neither owners nor workers."""
+    """Return the users' queues, without the messaging core's, which have no owners or workers."""
     return [
         each
         for each in facts.queues

@@ -35,6 +35,7 @@ def certificate_refused(facts: Facts) -> Iterator[Symptom]:
 
 
 def _due(facts: Facts) -> list[tuple[int, int]]:
+    """Return the milliseconds left and the node id of each certificate that is due for renewal."""
     return sorted(
         (node.security.certificate_expires_at_ms - facts.now_ms, node.node_id)
         for node in facts.answers

@@ -13,7 +13,7 @@ if TYPE_CHECKING:
     from streamlog.client import ReplicaTier
 
 FAILING_MS: Final = 10_000
-"""A shorter failure may only mean that a replica has yet to learn of a new catalog."""
+"""How long a store must fail to be reported. A replica with a stale catalog fails briefly too."""
 LATE_MS: Final = 120_000
 
 

@@ -23,13 +23,13 @@ ABORTED_SHARE_MAX: Final = 0.5
 
 
 def _leaders(facts: Facts) -> list[tuple[ReplicaDescription, ReplicaTransactions]]:
-    """Return the leaders that have transactions, beginning with the one that is held longest."""
+    """Return the leader replicas that have transactions, the one with the oldest open one first."""
     found = [(r, r.transactions) for r in facts.replicas if r.transactions and r.role == "leader"]
     return sorted(found, key=lambda each: -each[1].oldest_open_ms)
 
 
 def _held(facts: Facts) -> dict[str, list[tuple[ReplicaDescription, ReplicaTransactions]]]:
-    """Return the leaders whose readers each transactional id holds up."""
+    """Return, for each transactional id, the leaders at which it is the oldest open transaction."""
     found: dict[str, list[tuple[ReplicaDescription, ReplicaTransactions]]] = {}
     for replica, transactions in _leaders(facts):
         if transactions.oldest_id:
@@ -42,7 +42,7 @@ def _names(leaders: Iterable[tuple[ReplicaDescription, ReplicaTransactions]]) ->
 
 
 def first_step(facts: Facts, topics: Iterable[str], otherwise: str) -> str:
-    """Return the advice for readers that lag, which names a transaction if one has long held them."""
+    """Return the advice to end a transaction that has long blocked these topics, or `otherwise`."""
     read = set(topics)
     for replica, each in _leaders(facts):
         if replica.topic in read and each.oldest_open_ms >= HELD_MS:

@@ -349,9 +349,9 @@ _LOADED_LATE: Final = (
     ".schemas.serializer",
     ".schemas.deserializer",
 )
-"""These modules are imported when a name is first used, in this order, until one of them has it."""
+"""The modules that are imported on the first use of a public name, in order, until one has the name."""
 _LOADED_DIRECTLY: Final = {"Admin": (".operate.admin",)}
-"""Most commands need only this name, and should not wait for the modules that come before it."""
+"""The modules of names that skip that search. Most commands need only `Admin`, and should start fast."""
 
 if not TYPE_CHECKING:
 

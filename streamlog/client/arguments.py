@@ -30,7 +30,7 @@ Milliseconds = float | timedelta
 """A duration in an argument whose name ends in `_ms`: a number of milliseconds, or a timedelta."""
 
 _DURATIONS_MS: Final = range(1_000, 10**11)
-"""As times, these numbers are before March 1973."""
+"""Numbers that were probably meant as durations, because as Unix times they are before March 1973."""
 
 
 @overload
@@ -91,7 +91,10 @@ def counts(name: str, values: object) -> list[int]:
 
 
 def settings(values: object) -> dict[str, str]:
-    """Return settings by name as text. Numbers, booleans and timedeltas are converted."""
+    """Validate a dict of settings, and return its values as text.
+
+    Numbers, booleans and timedeltas are converted.
+    """
     if values is None:
         return {}
     found: dict[str, str] = {}
@@ -245,7 +248,10 @@ def expiry_ms(name: str, time: object) -> int:
 
 
 def any_milliseconds(name: str, time: object, bits: int = 63) -> int:
-    """Return the Unix milliseconds of a time in any era, below 2 to the `bits` either way."""
+    """Convert a datetime or a number to Unix milliseconds, without checking that the time is plausible.
+
+    A number's absolute value must be below 2 to the power of `bits`.
+    """
     if isinstance(time, datetime):
         if time.tzinfo is None:
             raise ValueError(

@@ -560,6 +560,7 @@ class Client(ScheduleOperations):
         await self._close(timeout_ms, timeout_ms)
 
     async def _close(self, handlers_ms: float | None, producers_ms: float | None) -> None:
+        """Wait up to `handlers_ms` for running queue handlers, and then close everything."""
         try:
             await finish_runs(self._queues(), handlers_ms)
         finally:

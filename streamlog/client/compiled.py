@@ -68,10 +68,16 @@ class Codec(Protocol):
     ) -> tuple[bytes, int, int, int] | None: ...
 
     def native_to_kafka(self, serialized: bytes, count: int = 0, span: int = 0, /) -> bytes | None:
-        """`count` and `span` are from the batch's header, and say whether the batch is sparse."""
+        """Convert a serialized RecordSet to Kafka's record format, or return None to decline.
+
+        `count` and `span` are from the batch's header, and say whether the batch is sparse.
+        """
 
     def first_without_key(self, plain: bytes, is_kafka: bool, /) -> int | None:
-        """Mirror the function of this name in `streamlog.partitions.keys`, or return None."""
+        """Return the index of the first record without a key, or None to decline.
+
+        It mirrors the function of this name in `streamlog.partitions.keys`.
+        """
 
 
 codec: Codec | None

@@ -34,7 +34,7 @@ _GRPC_PREAMBLE: Final = re.compile(
     r"failed to connect to all addresses; last error: (\w+: )?(ipv[46]:\S+ )?"
     r"(Failed to connect to remote host: )?(connect: )?"
 )
-"""The words with which gRPC begins the reason why a connection failed."""
+"""The boilerplate that gRPC puts before the actual reason why a connection failed."""
 
 
 class ClientError(Exception):
@@ -201,8 +201,9 @@ class BufferFull(NotReady):
 
 
 class TopicNotLoaded(NotReady):
-    """This error is never raised, and exists for compatibility. Records wait for their topic's
-    metadata.
+    """An error that is never raised, and exists only for compatibility.
+
+    Records now wait until their topic's metadata has been loaded.
     """
 
 
@@ -293,7 +294,7 @@ class FinalError(Exception):
 
 
 class TimeLimitExceeded(BaseException):
-    """This is raised inside a plain handler that has run for longer than its `time_limit`.
+    """The exception that interrupts a non-async handler that has run for longer than its `time_limit`.
 
     It is not an Exception, so a handler's `except Exception` does not swallow it.
     """
@@ -486,7 +487,10 @@ def rejected(
 
 
 def as_client_error(error: Exception) -> ClientError:
-    """Wrap an exception for a delivery callback, because the call that sent the record is over."""
+    """Convert any exception to a ClientError, which is what a delivery callback receives.
+
+    The exception cannot be raised instead, because the call that sent the record has returned.
+    """
     if isinstance(error, ClientError):
         return error
     kind = "" if isinstance(error, ValueError | TypeError) else f"{type(error).__name__}: "
@@ -540,5 +544,5 @@ def closed(what: str) -> ClientClosed:
 
 
 def plain_message(error: ClientError) -> str:
-    """Return an error's message without gRPC's own words about a failed connection."""
+    """Return an error's message without gRPC's boilerplate about a failed connection."""
     return _GRPC_PREAMBLE.sub("", error.message)

@@ -41,14 +41,17 @@ def check_handler(handler: object) -> None:
 
 
 def thread_count(handler: object, concurrency: object) -> int:
-    """Check the arguments of a blocking worker. Raises TypeError, ValueError."""
+    """Validate a blocking worker's arguments, and return its number of threads.
+
+    Raises TypeError or ValueError.
+    """
     check_handler(handler)
     check_functions(handler=handler)
     return whole_number("concurrency", concurrency, 1, THREADS_MAX)
 
 
 class Call:
-    """One call of a function of the application, as the event loop sees it."""
+    """One call of an application's function in a handler thread, whose result the event loop awaits."""
 
     def __init__(self, function: Callable[..., object], args: tuple[object, ...]) -> None:
         self._function, self._args, self._context = function, args, copy_context()
@@ -111,13 +114,13 @@ class Call:
             self._thread_id = 0
 
     def report(self) -> None:
-        """Wake whoever waits for the result."""
+        """Wake the task that waits for the result."""
         with suppress(RuntimeError):  # The event loop has ended, so nobody waits.
             self._loop.call_soon_threadsafe(self._ended.set)
 
 
 class HandlerThreads:
-    """Daemon threads that start when they are needed. The worker bounds the calls at a time."""
+    """A pool of daemon threads that start on demand. The worker limits the concurrent calls."""
 
     def __init__(self, name: str) -> None:
         self._name = name
@@ -132,7 +135,7 @@ class HandlerThreads:
         self._calls.put(None)
 
     def start(self, function: Callable[..., object], *args: object) -> Call:
-        """Begin a call. Only the event loop may do this."""
+        """Start calling a function in a thread. This must be called on the event loop."""
         call = Call(function, args)
         if not self._idle.acquire(blocking=False):
             threading.Thread(target=self._work, name=self._name, daemon=True).start()
@@ -140,7 +143,7 @@ class HandlerThreads:
         return call
 
     async def call(self, function: Callable[..., ResultT], *args: object) -> ResultT:
-        """Return what the function returns in a thread, or raise what it raises."""
+        """Call a function in a thread, and return its result or raise its exception."""
         result: ResultT = await self.start(function, *args).result()
         return result
 

@@ -19,7 +19,7 @@ NOT_BOUND: Final = 0
 
 
 class Home:
-    """The process, thread and event loop of an object. Its first use in a loop binds it.
+    """Binds a client object to the process, thread and event loop of its first use in a loop.
 
     Invariant: in a forked child, `thread` matches no thread.
     """
@@ -27,7 +27,7 @@ class Home:
     __slots__ = ("__weakref__", "_loop", "_pid", "_what", "thread")
 
     def __init__(self, what: str) -> None:
-        """Create an unbound home. `what` names the object in errors."""
+        """Create an unbound guard. `what` names the guarded object in errors."""
         self._what = what
         self._pid = os.getpid()
         self._loop: asyncio.AbstractEventLoop | None = None
@@ -72,7 +72,7 @@ _USE_SYNC = "use streamlog.client.sync from threads and scripts"
 _ONE_LOOP = "make one for each loop, and close it there"
 
 _HOMES: Final[WeakSet[Home]] = WeakSet()
-"""All homes in this process, so that any fork can reset them."""
+"""All guards in this process, so that a fork can reset them."""
 
 
 def _after_fork() -> None:

@@ -17,7 +17,7 @@ TokenFunction = Callable[[], str | Awaitable[str]]
 
 FILES: Final = ("ca_file", "cert_file", "key_file", "password_file", "token_file")
 PUBLIC: Final = ("tls", "user", "mechanism", *FILES)
-"""The settings that may come from a variable or an option. None of them is itself a secret."""
+"""The settings that may come from an environment variable or an option. None is itself a secret."""
 _TOKEN: Final = re.compile(rf"[!-~]{{1,{TOKEN_CHARACTERS_MAX}}}")
 _TRUTH: Final = {
     **dict.fromkeys(("true", "1", "yes", "on"), True),
@@ -136,7 +136,7 @@ class Security:
 
 
 def arguments_of(texts: Mapping[str, str]) -> dict[str, Any]:
-    """Return the keyword arguments for `Security` among these texts. Raises ValueError."""
+    """Pick the keyword arguments of `Security` from settings given as text. Raises ValueError."""
     given: dict[str, Any] = {key: texts[key] for key in PUBLIC if key in texts}
     if "tls" in given:
         if given["tls"].lower() not in _TRUTH:

@@ -39,7 +39,7 @@ from streamlog.client.signals import WAKE_S, exit_on_sigterm
 
 THREAD_NAME: Final = "streamlog blocking clients"
 END_TIMEOUT_S: Final = 1.0
-"""How long the last client that closes waits for gRPC's own work to end."""
+"""How long closing the last client waits for gRPC's own tasks to end."""
 EXIT_TIMEOUT_S: Final = 5.0
 """How long the program's exit waits for unclosed clients."""
 
@@ -128,7 +128,7 @@ class LoopCalls:
         self._waiting: dict[Future[Any], None] = {}
         self._how_to_end: End | None = None
         self._end_begun = threading.Lock()
-        """It is acquired once and never released, by the thread that begins the end."""
+        """A lock that the thread which starts the background close acquires, and never releases."""
         self._ended: Future[None] = Future()
         self._ended.set_running_or_notify_cancel()  # No waiter can cancel it for the others.
         self._loop = SHARED.acquire(self)
@@ -259,7 +259,10 @@ class LoopCalls:
             ON_EXIT.reset(token)
 
     def exit_with(self, error: BaseException) -> None:
-        """Pass a callback's exit to the thread that waits for this object, or that calls it next."""
+        """Raise a callback's SystemExit or KeyboardInterrupt in the application's thread.
+
+        That is the thread that waits for this object now, or that calls it next.
+        """
         self._exit = error
         for future in list(self._waiting):
             future.cancel()
@@ -283,21 +286,21 @@ class LoopCalls:
             self.call_soon(stop)
 
     def close(self) -> None:
-        """Release this object's claim on the loop."""
+        """Mark the object as closed, and release its use of the shared loop."""
         if not self.is_closed:
             self.is_closed = True
             SHARED.release(self)
 
 
 def _wait_for(future: Future[Any]) -> None:
-    """Wait until it is done or cancelled, and let signal handlers run meanwhile."""
+    """Block until the future is done or cancelled, and let signal handlers run meanwhile."""
     while not future.done():
         with suppress(TimeoutError, CancelledError):
             future.exception(WAKE_S)
 
 
 async def _outcome(work: Awaitable[None]) -> BaseException | None:
-    """Return what the work raises, so that an exit does not pass through the shared loop."""
+    """Await the work and return its exception, so that SystemExit does not end the shared loop."""
     try:
         await work
     except (asyncio.CancelledError, GeneratorExit):

@@ -32,7 +32,7 @@ _REPLACED: Final[dict[int, tuple[Handler, Any]]] = {}
 
 
 def _take_over(number: int, handler: Handler) -> bool:
-    """Install the handler unless the application handles the signal. Return whether it was."""
+    """Install a signal handler unless the application has its own. Return whether it was installed."""
     if threading.current_thread() is not threading.main_thread():
         return False
     current = signal.getsignal(number)
@@ -110,7 +110,7 @@ class _LoopWorkers:
             self._loop.call_soon_threadsafe(stop)
 
     async def pass_signal_on(self) -> None:
-        """Let the signal have its effect. Only the first worker that gets here does so."""
+        """Wait for all workers to end, and then act on the signal. Only the first caller acts."""
         await self._all_ended.wait()
         number, self.received = self.received, None
         if number == signal.SIGTERM:
@@ -121,7 +121,10 @@ class _LoopWorkers:
 
 
 def _terminate() -> None:
-    """Exit after the main task has unwound. An exit in another task would end the loop under it."""
+    """Exit with SIGTERM's code, after the main task has been cancelled and has unwound.
+
+    Raising SystemExit in another task would end the event loop before the main task cleans up.
+    """
     main = next(filter(_is_main_task, asyncio.all_tasks()), None)
     if main is None or main is asyncio.current_task():
         raise SystemExit(EXIT_TERMINATED)
@@ -130,7 +133,7 @@ def _terminate() -> None:
 
 
 def _is_main_task(task: asyncio.Task[Any]) -> bool:
-    """Return whether the loop runs until this task is done, which only its callbacks show."""
+    """Return whether the event loop runs until this task is done. Only the task's callbacks show that."""
     return any(
         getattr(callback, "__module__", "") in ("asyncio.base_events", "uvloop.loop")
         for callback, _ in getattr(task, "_callbacks", None) or ()

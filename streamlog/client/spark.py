@@ -47,7 +47,7 @@ from streamlog.client.arrow.widening import with_leaves
 
 RECORDS_PER_TASK: Final = 5_000_000
 SAMPLE_OFFSETS: Final = 1_000
-"""A query that starts at "latest" takes its columns from the end of each partition."""
+"""A query that starts at "latest" infers its columns from this many last offsets of each partition."""
 LOSSES_SHOWN_MAX: Final = 5
 _OPTIONS: Final = (
     "bootstrap",

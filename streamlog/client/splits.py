@@ -1,4 +1,4 @@
-"""Splits, which are the parts of a reading as plain values that other processes can be sent.
+"""Splits, which are parts of a reading as plain values that can be sent to other processes.
 
 A split holds no address and no connection, so its reader needs a client of its own.
 """

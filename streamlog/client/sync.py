@@ -687,7 +687,7 @@ class Transaction:
             self._leave()
 
     def _leave(self) -> None:
-        """Pass the producer's turn on, also if Ctrl-C came before a call had reached the loop."""
+        """Let the next transaction start, also if Ctrl-C came before a call had reached the loop."""
         self._worker.stop_soon(self._aio._leave)  # noqa: SLF001
 
     @contextmanager
@@ -974,7 +974,10 @@ class Table(_Blocking, Mapping[Any, Any], aio=aio_table.Table):
 
     @property
     def _local(self) -> aio_table.Table:
-        """The counterpart, for reads in the caller's thread. A fork's copy would never change."""
+        """The asyncio table, for reads in the caller's thread.
+
+        Raises WrongUse in a forked process, where its copy of the table would never change.
+        """
         self._worker.check_process()
         return self._aio
 

@@ -31,7 +31,7 @@ from streamlog.model.hosts import split_address
 from streamlog.model.record_set import HEADERS_MAX
 
 HEADERS_WITH_CONTEXT_MAX: Final = HEADERS_MAX - 8
-"""A record gets no context if it would then lack room for the headers of a dead letter."""
+"""The most headers of a record including its trace context, which leaves room for dead-letter headers."""
 _PARTITION: Final = "messaging.destination.partition.id"
 _OFFSET: Final = "messaging.streamlog.offset"
 _ALIASES: Final = ("googclient_traceparent", "diagnostic-id")
@@ -63,7 +63,7 @@ class Tracing:
 
     @staticmethod
     def is_new(headers: Headers | None) -> bool:
-        """Return whether these headers are the application's, and not those of a `Sending`."""
+        """Return whether these headers come from the application, and have not been traced yet."""
         return type(headers) is not _WithContext
 
     @contextmanager
@@ -210,11 +210,11 @@ class Sending:
         return (self.record(each, lists=lists) async for each in records)
 
     def counted(self, count: int) -> None:
-        """Record the number of records of a batch."""
+        """Set the number of records in the batch on the span."""
         self._span.set_attribute("messaging.batch.message_count", count)
 
     def stored(self, place: RecordMetadata) -> RecordMetadata:
-        """Record where the first record was stored, and return that."""
+        """Set the partition and the offset of the first record on the span, and return `place`."""
         self._span.set_attributes({_PARTITION: str(place.partition), _OFFSET: place.offset})
         return place
 
@@ -236,7 +236,7 @@ def _carrier(headers: Iterable[Any]) -> dict[str, str]:
 
 
 class _AnyCase(Getter[dict[str, str]]):
-    """Reads a `_carrier` for a propagator, whose own names may have capitals."""
+    """Looks up headers for a propagator without regard to the case of their names."""
 
     def get(self, carrier: dict[str, str], key: str) -> list[str] | None:
         return None if (value := carrier.get(key.lower())) is None else [value]

@@ -34,5 +34,5 @@ def environment_with(
 
 
 def tracing_of(environment: Environment) -> Tracing | None:
-    """Return what starts a client's spans, or None if its tracing is off."""
+    """Return a client's `Tracing`, or None if its tracing is off."""
     return cast("Tracing | None", environment.tracing)

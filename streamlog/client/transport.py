@@ -116,19 +116,17 @@ async def _at_once(work: Callable[[], Any]) -> Any:
 
 @dataclass(frozen=True, slots=True)
 class Environment:
-    """Everything that a client uses from the outside world."""
+    """The network, the clocks and the random numbers that a client uses, which tests can replace."""
 
     connector: Connector
     clock: Clock
     random: Random
     waking_clock: Clock | None = None
-    """A clock that keeps running while the machine sleeps, as sessions do. None means that `clock`
-    does so.
-    """
+    """A clock that keeps running while the machine is suspended, or None to use `clock` for that."""
     offload: Callable[[Callable[[], Any]], Awaitable[Any]] = _at_once
-    """Runs work that may block, such as hashing a password, reading a file or a token function."""
+    """A function that runs blocking work, such as hashing a password or calling a token function."""
     tracing: object = None
-    """Starts OpenTelemetry spans, unless it is None. Read it with `tracing_option.tracing_of`."""
+    """The client's `Tracing`, or None if tracing is off. Read it with `tracing_option.tracing_of`."""
 
     def random_bytes(self, count: int) -> bytes:
         """Return random bytes, which are as hard to guess as the numbers of `random`."""

@@ -1,4 +1,4 @@
-"""This module lets a client that was never closed report what it has lost.
+"""Lets a client that was never closed report what it has lost when the program exits.
 
 Such a client reports in `__del__`. That is not enough, because a pending gRPC call can keep the
 client alive beyond the end of the program.

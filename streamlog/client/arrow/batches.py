@@ -17,7 +17,7 @@ from streamlog.client.scan import BatchSlice
 from streamlog.model.record_set import new_decompressor
 
 SMALL_BATCH_RECORDS: Final = 32
-"""For fewer records, Python objects cost less than a set of arrays."""
+"""A batch with fewer records is converted through Python objects, which then cost less than arrays."""
 
 _TIMESTAMP: Final = pa.timestamp("ms", "UTC")
 _HEADER: Final = pa.struct({"name": pa.string(), "value": pa.binary()})
@@ -35,7 +35,7 @@ SCHEMA: Final = pa.schema(
         "headers": _HEADERS,
     }
 )
-"""The columns of a reading, in the order of the fields of `ConsumerRecord`."""
+"""The Arrow columns of undecoded records, in the order of the fields of `ConsumerRecord`."""
 _RECORD: Final = pa.struct(SCHEMA)
 
 
@@ -114,7 +114,7 @@ class _BinaryBuilder:
         self._data = pa.allocate_buffer(bytes_max, resizable=True)
         self._size_bytes = 0
         self._shapes: list[pa.ListArray] = []
-        """A list of nulls has the validity and offsets of a binary column, and no data."""
+        """The validity and offsets of each appended column, stored as a list of nulls without data."""
 
     def append(self, column: BinaryColumn) -> None:
         start, self._size_bytes = self._size_bytes, self._size_bytes + len(column.data)

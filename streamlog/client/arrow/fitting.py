@@ -19,15 +19,16 @@ from streamlog.schemas.errors import InvalidPayload, shown
 from streamlog.schemas.json_text import json_scalar
 
 Fit = Callable[[Any], object]
-"""It converts a value that is not None, or raises InvalidPayload."""
+"""A function that converts a non-null value for an Arrow type, or raises InvalidPayload."""
 
 _NANOS_YEARS: Final = range(1678, 2262)
 
 
 def fitter(kind: pa.DataType, *, is_plain_json: bool = False) -> Fit:
-    """Return the conversion to a type. Raises ValueError for a type that no schema gives.
+    """Return a function that converts values for an Arrow type.
 
-    Set `is_plain_json` for the results of `json_types.load`, whose numbers keep their digits.
+    Raises ValueError for a type that no registered schema produces. Set `is_plain_json` for the results
+    of `json_types.load`, whose numbers keep their digits.
     """
 
     def of(kind: pa.DataType) -> Fit:
@@ -82,6 +83,7 @@ def _list(kind: pa.DataType, fit_item: Fit) -> Fit:
 
 
 def _inner(step: str | int, fit: Fit, value: Any) -> object:
+    """Convert a nested value, and add its field name or index to the path of an error."""
     try:
         return None if value is None else fit(value)
     except InvalidPayload as error:
@@ -137,7 +139,7 @@ def _nanos(value: Any) -> object:
 
 
 def _encodable(text: str) -> str:
-    """Raise ValueError for half of a surrogate pair, which JSON can hold and Arrow cannot."""
+    """Return the text, or raise ValueError for a lone surrogate, which JSON can hold and Arrow cannot."""
     if not text.isascii():
         text.encode()
     return text

@@ -21,7 +21,7 @@ DEPTH_MAX: Final = 16
 
 
 class Digits(str):
-    """A number with a fraction or an exponent, with the digits that it was written with."""
+    """A JSON number with a fraction or an exponent, kept as its original text."""
 
     __slots__ = ()
 
@@ -35,7 +35,10 @@ def load(value: bytes) -> dict[str, Any]:
 
 
 def dump(value: object, kind: pa.DataType | None) -> str:
-    """Serialize a result of `load` to fit `kind`: only its fields, and strings where it has them."""
+    """Serialize a result of `load` as JSON that matches the Arrow type `kind`.
+
+    Fields that the type lacks are left out, and a value whose type is string becomes a JSON string.
+    """
     if kind == pa.string() and value is not None and type(value) is not str:
         value = dump(value, None)
     if isinstance(value, dict):

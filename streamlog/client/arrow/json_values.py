@@ -17,14 +17,20 @@ import pyarrow.json
 from streamlog.client.arrow import json_types
 
 STRETCH_ROWS: Final = 256
-"""The most rows that one unusual value sends through the slow Python path."""
+"""The size of the slices that are parsed separately after Arrow has refused a batch.
+
+It limits how many rows one unusual value sends through the slow Python path.
+"""
 
 Invalid = dict[int, str]
 """The problem with each invalid value, by row."""
 
 
 class JsonValues:
-    """Decodes the fields of a schema. Raises ValueError for a type that JSON cannot be read as."""
+    """Decodes JSON values into the columns of an Arrow schema.
+
+    The constructor raises ValueError for a type that JSON cannot be read as.
+    """
 
     def __init__(self, schema: pa.Schema) -> None:
         self.schema = pa.schema([field.with_nullable(True) for field in schema])
@@ -46,6 +52,7 @@ class JsonValues:
         return [column.combine_chunks() for column in table.columns], invalid
 
     def _stretch(self, values: pa.BinaryArray, first: int, invalid: Invalid) -> pa.Table:
+        """Parse the slice at row `first`, rewriting its values in Python if Arrow refuses it."""
         try:
             return _parse(values, self.schema)
         except pa.ArrowInvalid:
@@ -60,6 +67,7 @@ class JsonValues:
         return self._bisect(pa.array(rewritten), first, invalid)
 
     def _bisect(self, objects: pa.BinaryArray, first: int, invalid: Invalid) -> pa.Table:
+        """Parse the objects in ever smaller halves, to find the rows that do not fit the schema."""
         try:
             return _parse(objects, self.schema)
         except pa.ArrowInvalid as error:

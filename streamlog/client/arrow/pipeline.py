@@ -105,7 +105,10 @@ async def infer_registered(
 async def _with_schemas(
     layout: Layout, scan: Scan, cache: SchemaCache, threads: int | None
 ) -> AsyncGenerator[pa.RecordBatch, None]:
-    """Convert one batch at a time, because these values are decoded in Python, on one core."""
+    """Yield the scan's batches, decoded with their registered schemas.
+
+    One batch is converted at a time, because these values are decoded in Python, on one core.
+    """
     async with aclosing(_map(lambda b: (b, schema_ids(b["value"])), scan, threads)) as batches:
         async for batch, ids in batches:
             yield await asyncio.to_thread(layout.apply, batch, await load_schemas(cache, ids))
@@ -114,6 +117,7 @@ async def _with_schemas(
 async def _map(
     function: Callable[[pa.RecordBatch], ResultT], scan: Scan, threads: int | None
 ) -> AsyncGenerator[ResultT, None]:
+    """Apply a function to the scan's record batches in threads, and yield the results in order."""
     if threads is None:
         threads = min(_cores(), DEFAULT_THREADS_MAX)
     threads = whole_number("threads", threads, 1, THREADS_MAX)

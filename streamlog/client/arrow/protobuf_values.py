@@ -22,7 +22,10 @@ _SCALARS: Final = {
 Conversion = tuple[pa.DataType, Callable[[Any], object]]
 """An Arrow type, and a function that converts a protobuf value to a Python value of that type."""
 Enters = Callable[[int, int], bool]
-"""It takes a nested message's depth and its number of fields. If it refuses, the message stays bytes."""
+"""A function that decides whether a nested message is expanded into columns, or stays bytes.
+
+It takes the message's depth and its number of fields.
+"""
 
 
 class ProtobufValues:

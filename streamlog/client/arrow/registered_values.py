@@ -31,22 +31,26 @@ from streamlog.schemas.errors import path_text
 from streamlog.schemas.header import HEADER_BYTES
 
 MISSES_MAX: Final = 100
-"""How many ids of one batch may prove useless before the higher ones are not looked up."""
+"""After this many failed schema lookups in one batch, the batch's higher ids are not looked up."""
 MARK: Final = b"streamlog.values"
+"""The metadata key that marks an Arrow schema as describing values with registered schemas."""
 ONLY_SCHEMAS, ALSO_JSON = b"schema", b"schema,json"
 """The values of the mark. They say whether the first pass also saw fields of plain JSON."""
 
 Schemas = Mapping[int, Schema | str]
-"""By id, a schema or the problem with the values that name it. Other ids count as no header."""
+"""Each schema id's schema, or the problem to report for the values that carry that id.
+
+A value with any other id is treated as having no schema header.
+"""
 
 
 def mark_of(values: object) -> bytes | None:
-    """Return the mark if `values` is a schema for values that have registered schemas."""
+    """Return the `MARK` metadata of an Arrow schema, or None if `values` is not a marked schema."""
     return (values.metadata or {}).get(MARK) if isinstance(values, pa.Schema) else None
 
 
 def schema_ids(values: pa.BinaryArray) -> list[int]:
-    """Return the ids that the values seem to have, in ascending order."""
+    """Return the schema ids in the values' headers, ascending. Other data may look like an id too."""
     headed = values.filter(pc.starts_with(values, "\0"))
     headers = pc.unique(pc.binary_slice(headed, 0, HEADER_BYTES)).to_pylist()
     return sorted(found[0] for found in map(split_header, headers) if found and found[0])
@@ -117,7 +121,10 @@ def schema_of(registered: pa.StructType, plain: pa.StructType) -> pa.Schema:
 
 
 class RegisteredValues:
-    """Decodes the fields of a marked schema. Raises ValueError for an unsupported type."""
+    """Decodes values with registered schemas into the columns of a marked Arrow schema.
+
+    The constructor raises ValueError for an unsupported type.
+    """
 
     def __init__(self, schema: pa.Schema) -> None:
         self.schema = pa.schema([each.with_nullable(True) for each in schema])
@@ -151,7 +158,10 @@ class RegisteredValues:
         return pa.array(rows, self._type).flatten(), invalid
 
     def _watching(self, group: _Group, own: pa.DataType, convert: Fit) -> Fit:
-        """Extend a conversion to `own`, so that it logs the first undeclared field without a column."""
+        """Wrap a conversion so that it logs the first undeclared field that has no column.
+
+        `own` is the Arrow type of the group's own schema.
+        """
         schema_type = group.schema.schema_type
         if self._has_warned or schema_type == SchemaType.AVRO:
             return convert
@@ -206,7 +216,7 @@ def _item_type(kind: pa.DataType) -> pa.DataType:
 def _sorted_out(
     values: pa.BinaryArray, schemas: Schemas
 ) -> tuple[list[_Group], dict[int, bytes], Invalid]:
-    """Divide the values into groups by ascending id, values without a schema, and invalid ones."""
+    """Divide the values into groups by ascending schema id, values without a schema, and invalid ones."""
     if any(isinstance(each, Schema) for each in schemas.values()):
         from streamlog.schemas.structure import structure_of
 

@@ -27,7 +27,7 @@ from streamlog.schemas.limits import Budget, LimitExceeded
 FIELDS_MAX: Final = 2_000
 """The most fields of a reading, including nested ones. Each field takes memory in every row."""
 STEPS_MAX: Final = 20_000
-"""The steps of deriving one type at one depth."""
+"""The most steps that one attempt to derive an Arrow type may take."""
 
 _AVRO: Final = {
     "null": pa.null(),
@@ -115,7 +115,10 @@ def _at_depth(structure: Any, depth_max: int) -> Conversion | None:
 
 
 class _Walk:
-    """One attempt to derive a type. `parents` identifies the enclosing types, outermost first."""
+    """One attempt to derive an Arrow type from a schema, down to a maximum depth.
+
+    In its methods, `parents` identifies the enclosing types, outermost first.
+    """
 
     def __init__(self, depth_max: int) -> None:
         self._depth_max = depth_max
@@ -149,7 +152,10 @@ class _Walk:
     def _json_choices(
         self, known: list[Node], nodes: list[Node], parents: tuple[frozenset[Node], ...]
     ) -> pa.DataType:
-        """Combine each alternative of the `nodes` with the `known` ones, whose choices are made."""
+        """Return the common type of all alternatives of `nodes`, each combined with the `known` nodes.
+
+        The alternatives of the `known` nodes have already been chosen.
+        """
         added = list(dict.fromkeys(nodes))
         seen = set(added)
         for node in added:

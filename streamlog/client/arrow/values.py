@@ -26,7 +26,10 @@ _OUR_NAMES: Final = (*_KEPT.names, _TOMBSTONE.name, _INVALID.name)
 
 
 class InvalidValue(RecordUndecodable):
-    """A value does not fit the columns. `problem` identifies it and says why, without advice."""
+    """A record's value does not fit the columns.
+
+    `problem` names the record and the cause, without advice.
+    """
 
     def __init__(self, batch: pa.RecordBatch, invalid: Mapping[int, str]) -> None:
         """Describe the first of the `invalid` rows, which map to their problems."""
@@ -42,7 +45,10 @@ class InvalidValue(RecordUndecodable):
 
 
 class Layout:
-    """The `schema` of a reading, and the conversion to it. Raises TypeError or ValueError."""
+    """The Arrow columns (`schema`) that a reading returns, and the conversion of batches to them.
+
+    The constructor raises TypeError or ValueError.
+    """
 
     def __init__(self, values: Values, keep_invalid: bool) -> None:
         """Take the arguments of `Reading.iter_arrow`, with "json" or "schema" replaced by fields."""
@@ -51,7 +57,7 @@ class Layout:
         self.needs_schemas = isinstance(self._decoder, RegisteredValues)
         self.schema = SCHEMA
         self.renamed: dict[str, str] = {}
-        """The column of each field whose own name is that of a built-in column."""
+        """The column name of each field whose own name collides with a built-in column."""
         if self._decoder is not None:
             fields = self._decoder.schema
             names = column_names(fields.names, _OUR_NAMES)

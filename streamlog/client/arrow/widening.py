@@ -14,7 +14,7 @@ from typing import Final
 import pyarrow as pa
 
 DECIMAL_DIGITS_MAX: Final = 38
-"""Query engines have no longer decimals."""
+"""The largest decimal precision that query engines support."""
 _UNITS: Final = ("s", "ms", "us", "ns")
 _INTEGER_DIGITS: Final = 20
 

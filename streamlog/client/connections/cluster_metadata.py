@@ -48,7 +48,7 @@ from streamlog.v1.log_service_pb2 import (
 )
 
 METADATA_AGE_MS_MAX: Final = 60_000
-"""A refresh at least this often finds new partitions and moved nodes."""
+"""The longest time between two refreshes, which find new partitions and moved nodes."""
 REFRESH_SPACING_MS_FIRST: Final = 20
 REFRESH_SPACING_MS_MAX: Final = 250
 """The longest pause between refreshes while leaders are missing. Pausing limits the load during an
@@ -162,11 +162,11 @@ class ClusterMetadata:
         self._unanswered: ClientError | None = None
         """The error of the most recent attempt, if no node has answered since."""
         self._login_error: ClientError | None = None
-        """Why the last refresh was refused."""
+        """The login or permission error of the last refresh, if it was refused."""
         self._asking = asyncio.Lock()
         self._refresh_wanted = asyncio.Event()
 
-    # What is known -------------------------------------------------------------------------
+    # Cached values -------------------------------------------------------------------------
 
     def known_topic(self, name: str) -> TopicView | None:
         """Return the topic from the cache, or None."""
@@ -229,7 +229,7 @@ class ClusterMetadata:
             return None
         return topic.partitions[partition]
 
-    # Asking --------------------------------------------------------------------------------
+    # Requests ------------------------------------------------------------------------------
 
     def on_change(self, listener: Callable[[], None]) -> None:
         """Register a function to call after each refresh."""
@@ -298,7 +298,7 @@ class ClusterMetadata:
         return view
 
     async def by_current_ids(self, look_up: Callable[[], Awaitable[_FoundT]]) -> _FoundT:
-        """Run a lookup, and repeat it once if a topic was recreated since its id was cached."""
+        """Run a lookup, and repeat it once if it failed because a topic was recreated with a new id."""
         remembered = list(self._names)
         try:
             return await look_up()
@@ -335,9 +335,10 @@ class ClusterMetadata:
         await self._ask(self._refreshes, self.policy.total_timeout_ms, everything=True)
 
     async def _ask(self, seen: int, timeout_ms: float, *, everything: bool = False) -> None:
-        """Request the sought topics, or all, unless such a response has arrived since `seen`.
+        """Request the metadata of the topics that callers wait for, or with `everything` of all topics.
 
-        Raises ClientError if no node answers in time.
+        `seen` is the number of such responses that the caller knows of. No request is sent if another has
+        arrived since. Raises ClientError if no node answers in time.
         """
         try:
             async with asyncio.timeout(max(0, timeout_ms) / 1_000), self._asking:
@@ -476,11 +477,11 @@ class ClusterMetadata:
         return [self.connections.to(each) for each in sorted(order, key=avoided.__contains__)]
 
     def note_silent(self, address: str) -> None:
-        """Ask this node last for a while, because each call to a frozen node costs a timeout."""
+        """Try this node last for a while, because each call to a frozen node costs a timeout."""
         self._avoided_until_ms[address] = self.environment.clock.monotonic_ms() + AVOID_MS
 
     async def learn_spare_addresses(self, connection: Connection) -> None:
-        """Ask a node for the others, to have somewhere to go if the bootstrap addresses fail.
+        """Ask a node for the other nodes' addresses, as a fallback if the bootstrap addresses fail.
 
         This is for an owner that looks up no topics, and may be unable to reach the advertised
         addresses. A failure is ignored.
@@ -489,7 +490,7 @@ class ClusterMetadata:
             self._spare_addresses = [node.address for node in answer.nodes if node.address]
 
     async def _is_reported_down(self, silent: Connection) -> bool:
-        """Return whether the first other node that answers has lost contact with this one."""
+        """Return whether the first other node that answers has lost contact with the silent node too."""
         for connection in self.candidates():
             if connection is silent or (silent.node_id and connection.node_id == silent.node_id):
                 continue
@@ -505,7 +506,7 @@ class ClusterMetadata:
             return is_down
         return False
 
-    # Learning ------------------------------------------------------------------------------
+    # Responses -----------------------------------------------------------------------------
 
     def _take(self, answer: GetMetadataResponse) -> None:
         self._addresses = {node.node_id: node.address for node in answer.nodes}

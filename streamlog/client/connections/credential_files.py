@@ -25,7 +25,7 @@ from streamlog.files.small_files import (
 )
 
 LOOK_MS: Final = 1_000
-"""A call reads the files again when this much time has passed since they were last read."""
+"""The time after which the next call reads the credential files again."""
 
 ContentT = TypeVar("ContentT")
 
@@ -68,7 +68,7 @@ def read_as(
     secret: bool = False,
     once: bool = False,
 ) -> ContentT:
-    """Return what `decode` makes of the bytes of a file."""
+    """Read a credential file, and return its bytes as converted by `decode`."""
     try:
         content, mode = read_bytes(path, pipe=once)
         if secret and mode & stat.S_IROTH:

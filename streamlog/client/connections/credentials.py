@@ -48,7 +48,7 @@ Issued = tuple[str, float]
 
 
 def refusal(reason: Reason, message: str, retry_after_ms: int = 0) -> NotSent:
-    """Return an error in the form in which a node would send it."""
+    """Build a client-side login error in the form in which a node would send it."""
     details = status_details.encode(reason, message, None, retry_after_ms)
     return NotSent(reason.info.code, message, details)
 
@@ -75,7 +75,7 @@ class _Secret:
 
     @property
     def origin(self) -> str:
-        """The argument and the path of the file; empty if the secret was given directly."""
+        """The argument's name and the file's path for error messages, or "" if there is no file."""
         return "" if self._path is None else f"{self._name} {self._path}"
 
     async def newest(self) -> str:
@@ -86,7 +86,7 @@ class _Secret:
 
 
 class StoredToken:
-    """Provides a given API key or JWT. Raises ValueError for a file that holds none."""
+    """Provides a fixed API key or JWT, or the one in a file. Raises ValueError for a file without one."""
 
     def __init__(self, security: Security, environment: Environment) -> None:
         self._secret = _Secret(security, "token", checked_token, environment)
@@ -102,8 +102,9 @@ class CalledToken:
     def __init__(self, function: TokenFunction, environment: Environment) -> None:
         self._function, self._offload = function, environment.offload
         self._failure = Reason.AUTHENTICATION_FAILED
-        """The reason to report for a failure. It is final until the function has worked once, and
-        temporary afterwards.
+        """The reason to report when the function fails.
+
+        It is a permanent error until the function has worked once, and a temporary one afterwards.
         """
 
     async def issue(self) -> Issued:
@@ -174,6 +175,7 @@ class Password:
 
 
 async def _step(stream: ClientStream, request: LoginRequest) -> LoginResponse:
+    """Send one message of the login exchange, and return the node's response."""
     await stream.send(request.SerializeToString())
     answer = await stream.receive()
     if answer is None:

@@ -75,7 +75,10 @@ _HUNG_UP: Final = (
 _HUNG_UP_ON_TLS: Final = (
     f"{_HUNG_UP}, or one whose certificate has a key other than {OWN_KEYS_TEXT}; its log says which"
 )
-"""A server with a recent gRPC does not even show a certificate that it cannot use."""
+"""The hint for a closed TLS connection.
+
+A server with a recent gRPC hangs up without sending a certificate whose key it cannot use.
+"""
 _KAFKA_PORT: Final = "this may be a port for Kafka's clients, and this client needs the native port"
 _LIKELY: Final = {
     "Socket closed": f"{_HUNG_UP}. Or {_KAFKA_PORT}",
@@ -230,7 +233,7 @@ class _GrpcChannel:
         self._lost_at_s: float | None = None
         """The time of the first failed call since the last answer."""
         self._resumed: asyncio.Event | None = None
-        """Exists while the process forks, and is set when calls may continue."""
+        """An event that exists only while the process forks, and is set when calls may continue."""
         self._closed = False
         self.loop = asyncio.get_running_loop()
         _FORKS.add(self)
@@ -297,14 +300,17 @@ class _GrpcChannel:
         return error
 
     async def _login_failed(self, error: TransportError) -> TransportError:
-        """No unary call is made before a login succeeds, so the channel is renewed here, too."""
+        """Return the diagnosed error of a login stream, and recreate the channel if that is due.
+
+        Unary calls usually recreate the channel, but none is made before a login succeeds.
+        """
         if error.code == _UNAVAILABLE and not error.details:
             self._lost_at_s = self._lost_at_s or self.loop.time()
             await self._renew()
         return await self._explained(error)
 
     async def _renew(self) -> None:
-        """Drop the gRPC channel if it is idle and unanswered, or its certificates were replaced.
+        """Drop the gRPC channel if it is idle and has long been unreachable, or has old certificates.
 
         In the second case, its streams end as they do after a lost connection.
         """

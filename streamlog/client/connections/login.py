@@ -43,7 +43,7 @@ _GIVEN_UP: Final = "the client cancelled the call"
 
 
 class _Bearer:
-    """The current token. Callers share it, and they share the wait for the next one."""
+    """Caches the current bearer token. Concurrent callers share one attempt to get the next token."""
 
     def __init__(self, issue: Callable[[], Awaitable[Issued]], clock: Clock) -> None:
         self._issue, self._clock = issue, clock
@@ -53,6 +53,7 @@ class _Bearer:
         """The number of open channels that use this token."""
 
     def current(self) -> _Attempt:
+        """Return the task that provides the token, starting a new one if the token is due for renewal."""
         attempt = self._attempt
         if attempt is None or (attempt.done() and self._clock.monotonic_ms() >= self._renew_at_ms):
             attempt = self._attempt = asyncio.get_running_loop().create_task(self._get())
@@ -71,6 +72,7 @@ class _Bearer:
         return f"Bearer {token}"
 
     def refused(self, attempt: _Attempt) -> None:
+        """Expire the token of this attempt, because a node has refused it."""
         if attempt is self._attempt:
             self._renew_at_ms = -math.inf
 

@@ -18,7 +18,7 @@ from streamlog.client.errors import ConnectionLost
 from streamlog.model.errors import UNAVAILABLE
 
 TICK_S: Final = 0.5
-"""The watch counts ticks of this length, so a blocked event loop counts as only one."""
+"""The interval of the watch's timer. Silence is counted in ticks, so a blocked event loop counts once."""
 SILENT_TICKS: Final = 2
 """A node is pinged after this many ticks without a response."""
 REST_TICKS: Final = 6

@@ -48,11 +48,11 @@ class RecordAt(NamedTuple):
     """Whether an open transaction keeps committed readers from the record."""
     has_holes: bool = False
     held_at: int | None = None
-    """The offset at which an open transaction holds committed readers up, if there is one."""
+    """The offset at which an open transaction blocks committed readers, if there is one."""
 
 
 Position = str | int
-"""Unix milliseconds as an int; "earliest" or "latest" as a str."""
+"""The target of an offset lookup: Unix milliseconds, "earliest" or "latest"."""
 
 
 def _spec(position: Position) -> tuple[OffsetSpec, int]:
@@ -80,7 +80,7 @@ class OffsetLookup:
     async def answers(
         self, partitions: Sequence[PartitionId], position: Position
     ) -> list[OffsetAnswer]:
-        """Do what `find` does, but return the leaders' whole answers."""
+        """Return the leaders' complete ListOffsets answers, in the order of `partitions`."""
         spec, timestamp_ms = _spec(position)
         queries = {
             (topic_id, partition): OffsetQuery(
@@ -94,7 +94,7 @@ class OffsetLookup:
     async def records_at(
         self, offsets: Mapping[PartitionId, int], timeout_ms: float
     ) -> dict[PartitionId, RecordAt]:
-        """Return the first record at or after each offset, where the leader answers in time.
+        """Return the first record at or after each offset, for the leaders that answer in time.
 
         Raises ClientError for a failure that a retry would not fix.
         """

@@ -70,7 +70,7 @@ class Forks:
     def __init__(self) -> None:
         self._begin()
         self._is_stranded = False
-        """Whether gRPC was running in the parent when this process was forked."""
+        """Whether gRPC is unusable, because it was running when this process was forked."""
 
     def _begin(self) -> None:
         self._lock = threading.Lock()
@@ -145,7 +145,10 @@ def refuse_greenlets() -> None:
 
 
 def on_loop_error(loop: asyncio.AbstractEventLoop, context: dict[str, Any]) -> None:
-    """Ignore the errors that occur when gRPC wakes the wrong event loop (grpc/grpc issue 25364)."""
+    """Handle an event loop's errors, ignoring those that occur when gRPC wakes the wrong loop.
+
+    See grpc/grpc issue 25364.
+    """
     error = context.get("exception")
     late = isinstance(error, RuntimeError) and str(error) == "Event loop is closed"
     if not (late or isinstance(error, BlockingIOError)):

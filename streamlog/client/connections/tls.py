@@ -90,6 +90,8 @@ class TlsFiles:
         )
 
     def _checked(self, pem: Pem) -> ssl.SSLContext:
+        """Build an SSL context from the files' contents. Raises ValueError if they are unusable."""
+
         def encrypted() -> NoReturn:
             raise ValueError(f"key_file {self._key} is encrypted; decrypt it with 'openssl pkey'")
 
@@ -152,7 +154,7 @@ async def diagnose(address: str, tls: TlsFiles | None) -> str:
 async def _connect(address: str, context: ssl.SSLContext) -> tuple[bytes, bool]:
     """Return the server's certificate in DER, and whether the server accepts the client.
 
-    A server of HTTP/2 speaks first to those that it accepts. Raises OSError of the handshake.
+    An HTTP/2 server sends the first bytes to a client that it accepts. Raises the handshake's OSError.
     """
     host, _, port = address.rpartition(":")
     reader, writer = await asyncio.open_connection(host.strip("[]"), int(port), ssl=context)

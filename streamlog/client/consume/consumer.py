@@ -541,7 +541,7 @@ def prepare_bounded_read(consumer: Consumer) -> HeldWatch:
 
     A poll then also returns when a position has passed offsets without records, because the reader
     may have reached its end. Only the reader knows which partitions it still waits for, so it reports
-    them to the returned watch.
+    them to the returned `HeldWatch`.
     """
     consumer._returns_at_gaps = True  # noqa: SLF001 - a method would be part of the public API
     return consumer._held  # noqa: SLF001

@@ -28,7 +28,7 @@ from streamlog.v1.log_service_pb2 import (
 )
 
 CREDIT_PARTS: Final = 4
-"""Credit is returned once a quarter of it has been used, and not for every response."""
+"""Credit is returned to the node once 1/`CREDIT_PARTS` of it has been used, not for every response."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -69,7 +69,7 @@ class PartitionFetch:
     blocked: asyncio.TimerHandle | None = None
     corrupt_count: int = 0
     refusal: tuple[float, ClientError] | None = None
-    """Since when the leader keeps refusing, and why. It is None after a successful fetch."""
+    """The time at which the leader began to refuse fetches, and its last error. A success clears it."""
     has_warned: bool = False
     damaged_since_ms: float | None = None
     """When the leader first reported damaged bytes at this position, or when that was last raised
@@ -96,7 +96,7 @@ class FetchOwner(Protocol):
 
 
 class FetchCall:
-    """One Fetch call, with the credit that the client owes it."""
+    """One gRPC Fetch call, with the flow-control credit that the client has yet to grant to the node."""
 
     def __init__(self, call: ClientStream, wake: asyncio.Event, credit_bytes: int) -> None:
         self.call = call

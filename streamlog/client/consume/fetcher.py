@@ -95,7 +95,7 @@ class Fetcher:
         know is then either new or about to be revoked, so the fetch is retried.
         """
         self.passed_gap = False
-        """This is set when a position moves although no record is returned. Its reader clears it."""
+        """Whether a position has advanced without returning a record. The consumer clears this flag."""
         self._closed = False
 
     def start(self) -> None:
@@ -334,6 +334,7 @@ class Fetcher:
         self._arrived.set()
 
     def _refused(self, state: PartitionFetch, error: ClientError) -> None:
+        """Handle a node's error for a partition: route the partition again, retry later, or give up."""
         if state.follower_address:
             state.follower_address = ""
             self._metadata.note_not_leader(state.topic_id, state.partition, error)
@@ -359,7 +360,7 @@ class Fetcher:
             self.failed(state, error)
 
     def _warn_if_lasting(self, state: PartitionFetch, error: ClientError) -> None:
-        """Log a refusal that is retried, once, if it lasts. It would look like an idle topic."""
+        """Log a retriable error once if it persists, so that it does not look like an idle topic."""
         now_ms = self._metadata.environment.clock.monotonic_ms()
         since_ms = state.refusal[0] if state.refusal else now_ms
         state.refusal = since_ms, error

@@ -1,4 +1,4 @@
-"""Explains why a reading that has an end makes no progress, if an open transaction is the cause."""
+"""Warns when a read up to end offsets makes no progress because of an open transaction."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ LOOKUP_MS: Final = 1_000
 
 
 class HeldWatch:
-    """Logs `reading_awaits_transaction` once for each position at which a consumer is held up."""
+    """Logs `reading_awaits_transaction` once for each position that an open transaction blocks."""
 
     def __init__(self, placement: Placement, clock: Clock) -> None:
         self._placement, self._clock = placement, clock

@@ -16,7 +16,7 @@ from streamlog.client.records import ConsumerRecord, TopicPartition
 POLL_MS: Final = 500
 RECORDS_AT_ONCE: Final = 5_000
 STEP_OFFSETS: Final = 1_000
-"""The first step further back, to find the few records that gaps have displaced."""
+"""How many offsets the search first goes further back, if gaps have left it short of records."""
 
 Bounds = Mapping[TopicPartition, tuple[int, int]]
 """The start and the exclusive end of each partition."""
@@ -74,9 +74,9 @@ async def last_records(consumer: Consumer, bounds: Bounds, count: int) -> dict[T
 async def _read(
     consumer: Consumer, stretches: Bounds, wanted: Mapping[TopicPartition, int]
 ) -> dict[TopicPartition, tuple[int, deque[int]]]:
-    """Count the records in each stretch.
+    """Read an offset range of each partition, and count its records.
 
-    If a stretch may hold more than are wanted, also return the offsets of the last wanted ones.
+    If a range may hold more records than are wanted, also return the offsets of the last wanted ones.
     """
     found = {
         pair: (0, deque[int](maxlen=wanted[pair] if high - low > wanted[pair] else 0))

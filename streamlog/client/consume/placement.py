@@ -46,16 +46,20 @@ class Placement:
     recall: (
         Callable[[Sequence[TopicPartition]], Awaitable[Mapping[TopicPartition, GroupStart]]] | None
     )
-    """Returns the consumer group's start for these partitions, if the consumer only commits."""
-    keep: Callable[[Mapping[TopicPartition, int]], Awaitable[None]] | None
-    """Commits the offsets that a policy chose before they are read, if there is a consumer group.
+    """A function that returns the committed starts of partitions.
 
-    Otherwise a later owner would apply the policy again, and skip the records in between.
+    It is set only if the consumer commits to a consumer group without being a member.
+    """
+    keep: Callable[[Mapping[TopicPartition, int]], Awaitable[None]] | None
+    """A function that commits the offsets that a policy chose, before they are read.
+
+    It is set if there is a consumer group. Without that commit, a later owner would apply the policy
+    again, and skip the records in between.
     """
     on_placed: Callable[[TopicPartition, int], None] | None
-    """This is called with a partition's start offset, also after a policy has reset it."""
+    """A callback that receives a partition's start offset, also after a policy has reset it."""
     on_removed: Callable[[TopicPartition], None] | None
-    """This is called when a partition is removed, while its position is still known."""
+    """A callback that receives a partition that is being removed, while its position is still known."""
 
     def __init__(
         self,
@@ -73,18 +77,18 @@ class Placement:
         self._wanted: dict[TopicPartition, Start] = {}
         """The assigned partitions that have no start offset yet."""
         self._lost: dict[TopicPartition, tuple[int, Literal["below_start", "above_end"]]] = {}
-        """The wanted partitions that came back because their position was outside the log."""
+        """The partitions whose position was out of range, with that position and the policy's name."""
         self._paused: dict[TopicPartition, None] = {}
         """The partitions that the application has paused."""
         self._held: dict[TopicPartition, None] = {}
         """The partitions that the consumer group holds back, because they are arriving or leaving.
         """
         self._denied_timer: asyncio.TimerHandle | None = None
-        """This timer is pending while all unplaced partitions were recently denied."""
+        """The timer for the next attempt, while all partitions without a start were recently denied."""
         self._is_outdated = False
         """Whether a topic was deleted, so that its cached metadata is stale."""
         self.missing = asyncio.Event()
-        """This is set when a partition may need a start offset, which a member then looks up."""
+        """An event that is set when a partition may need a start offset, which a member then looks up."""
         self.recall = self.keep = None
         self.on_placed = self.on_removed = None
 
@@ -143,9 +147,10 @@ class Placement:
         self._held[pair] = None
 
     def _by_group(self, start: GroupStart) -> Start:
-        """Convert the consumer group's start. "committed" means that `no_position` must decide.
+        """Convert the consumer group's start of a partition to a `Start`.
 
-        With the policy "error", a partition younger than the consumer group is an error too.
+        The result "committed" means that `no_position` must decide. With the policy "error", a partition
+        younger than the consumer group is an error too.
         """
         if start is None or (start == "earliest" and self._policies.no_position == "error"):
             return "committed"
@@ -341,7 +346,7 @@ class Placement:
     async def records_at(
         self, offsets: Mapping[TopicPartition, int], timeout_ms: float
     ) -> dict[TopicPartition, RecordAt]:
-        """Look up the record at each offset, where a leader answers in time. Raises ClientError."""
+        """Look up the record at each offset, for the leaders that answer in time. Raises ClientError."""
         ids = await self._metadata.partition_ids(list(offsets))
         found = await self._lookup.records_at({ids[p]: offsets[p] for p in ids}, timeout_ms)
         return {pair: found[each] for pair, each in ids.items() if each in found}

@@ -51,7 +51,7 @@ class Gate(Protocol):
         ...
 
     def settled(self, pair: TopicPartition, in_hand_from: int) -> None:
-        """Note that an iteration ended, and that the last record taken had this offset."""
+        """Note that an iteration has ended, and that its last record had the offset `in_hand_from`."""
         ...
 
 

@@ -33,7 +33,7 @@ class SchemaDeserializer(Protocol):
 
 
 class SchemaWait:
-    """The fetching of schemas for one consumer, one schema at a time."""
+    """Fetches the schemas that one consumer's records need, one schema at a time."""
 
     def __init__(
         self,
@@ -41,7 +41,7 @@ class SchemaWait:
         of_value: SchemaDeserializer | None,
         wake: Callable[[], None],
     ) -> None:
-        """`wake` is called when a fetch has ended."""
+        """Take the deserializers of keys and values, and a function to call when a fetch has ended."""
         parts = {"key": of_key, "value": of_value}
         self._parts = [(attrgetter(name), each) for name, each in parts.items() if each]
         self._wake = wake

@@ -14,17 +14,20 @@ from typing import Literal
 from streamlog.client.arguments import milliseconds
 
 Policy = Literal["earliest", "latest", "error"] | timedelta | datetime
-"""The start of the log, its committed end, an error, or a time by the records' timestamps. A
-timedelta means this long ago.
+"""Where to continue without a valid position: the log's start, its committed end, an error, or a time.
+
+A time refers to the records' timestamps. A timedelta means this long ago.
 """
 
 Start = Literal["earliest", "latest", "committed"] | timedelta | datetime | int
-"""A partition starts as in `Policy`, at an offset, or at the committed offset."""
+"""Where a partition starts: as in `Policy`, at an offset, or at the committed offset."""
 
 
 GroupStart = Literal["earliest"] | int | None
-"""A consumer group starts a partition at its committed offset, or at "earliest" if the partition is
-younger than the consumer group. None leaves it to the consumer's policy.
+"""Where a consumer group starts a partition.
+
+It is the committed offset, or "earliest" if the partition is younger than the consumer group. None
+leaves the choice to the consumer's policy.
 """
 
 

@@ -215,11 +215,12 @@ class GroupCalls(PositionCalls):
             self._group.take_back(record)
 
     async def _staging(self, offsets: OffsetsToCommit | None) -> Staging:
-        """Return the offsets for `Transaction.commit_offsets`."""
+        """Return the offsets that `Transaction.commit_offsets` must stage for this consumer."""
         self._check_usable()
         return await self._of_group("commit_offsets").committing.staging(_by_pair(offsets))
 
     def _of_group(self, what: str) -> ConsumerGroup:
+        """Return the consumer group, or raise WrongUse for the operation `what` if there is none."""
         if self._group is None:
             raise WrongUse(f"{what}: the consumer has no group; make it with group=...")
         return self._group

@@ -44,7 +44,7 @@ OnOutcome = Callable[[ClientError | None], None]
 
 @dataclass(slots=True, eq=False)
 class Commit:
-    """Offsets to commit under one epoch, with the callbacks that want the outcome."""
+    """One offset commit under one member epoch, with the callbacks that receive its outcome."""
 
     epoch: int
     offsets: dict[PartitionId, OffsetAndMetadata]
@@ -53,7 +53,7 @@ class Commit:
     merges: bool
     """Whether newer offsets may be merged into this commit, because nobody awaits it."""
     sequence: int = 0
-    """The sequence number under which it was last sent."""
+    """The sequence number under which the commit was last sent."""
     was_sent: bool = False
 
     def message(self) -> list[pb.GroupOffset]:
@@ -74,10 +74,10 @@ class Commit:
 
 @dataclass(slots=True)
 class Commits:
-    """The waiting commits, and the one that is in flight."""
+    """The queue of a consumer's unsent offset commits, and the one commit that is in flight."""
 
     due: asyncio.Event = field(default_factory=asyncio.Event)
-    """This event is set when there may be something to send."""
+    """An event that is set when there may be something to send to the coordinator."""
     _waiting: deque[Commit] = field(default_factory=deque)
     _on_the_way: Commit | None = None
     _sequence: int = 0
@@ -193,7 +193,7 @@ class Commits:
 def refused(error: ClientError, names: Mapping[PartitionId, TopicPartition]) -> ClientError:
     """Return a CommitRefused with the partitions that the coordinator named, or else with all.
 
-    A denial keeps its class, because continuing to read would not help.
+    A login or permission error keeps its class, because continuing to read would not help.
     """
     if is_denial(error):
         return copy_of(error)

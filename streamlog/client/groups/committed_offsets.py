@@ -24,7 +24,7 @@ class CommittedOffsets:
         return (await self._find(pairs))[0]
 
     async def starts_of(self, pairs: Sequence[TopicPartition]) -> dict[TopicPartition, GroupStart]:
-        """Return the consumer group's start for each partition for which it has one."""
+        """Return where the consumer group starts each partition, leaving out those without a start."""
         found, from_start = await self._find(pairs)
         return {
             **dict.fromkeys(from_start, "earliest"),
@@ -34,6 +34,7 @@ class CommittedOffsets:
     async def _find(
         self, pairs: Sequence[TopicPartition]
     ) -> tuple[dict[TopicPartition, OffsetAndMetadata], list[TopicPartition]]:
+        """Return the committed offsets, and the partitions that must be read from their start."""
         ids = await self._metadata.partition_ids(pairs)
         names = {partition_id: pair for pair, partition_id in ids.items()}
         request = pb.FetchOffsetsRequest(

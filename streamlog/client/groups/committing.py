@@ -44,11 +44,12 @@ Offsets = Mapping[TopicPartition, OffsetAndMetadata]
 
 @dataclass(frozen=True, slots=True)
 class Staging:
-    """The offsets that a consumer gives to a transaction."""
+    """The offsets that a consumer commits as part of a transaction."""
 
     requests: list[StageOffsetsRequest]
-    """There is one for each member epoch. The transaction fills in its own identity."""
+    """One request for each member epoch. The transaction fills in its own identity."""
     notes: list[Callable[[], None]]
+    """The functions that update the consumer's progress once the transaction has committed."""
 
     def note_committed(self) -> None:
         """Let the consumer know that the transaction has committed."""
@@ -57,14 +58,14 @@ class Staging:
 
 
 class Committing:
-    """Makes the commits of a consumer, whether or not it is a member."""
+    """Chooses and queues a consumer's offset commits, whether or not it is a group member."""
 
     member: Member | None = None
-    """The member, once the consumer has joined. Its stream then sends the commits."""
+    """The member's state, once the consumer has joined. The membership stream then sends the commits."""
     is_alone = False
     """Whether the consumer will never join, and so sends its commits with unary calls."""
     in_callback = False
-    """Whether a callback is running. Its commits leave out the records in hand."""
+    """Whether a rebalance callback is running. Its commits leave out the records still in process."""
 
     def __init__(
         self,
@@ -85,7 +86,7 @@ class Committing:
         self.timeouts = AnswerTimeouts(metadata.policy.total_timeout_ms)
         self._answered = asyncio.Event()
         self._refused: dict[TopicPartition, None] = {}
-        """The partitions whose background commits were refused since this was last cleared."""
+        """The partitions whose background commits were refused in the current round of commits."""
 
     # Commits by the application.
 
@@ -145,7 +146,10 @@ class Committing:
         self._add(chosen, on_outcome, merges=True, by_application=self._states_progress(offsets))
 
     def _states_progress(self, offsets: Offsets | None) -> bool:
-        """Return whether the commit states what is done. A default commit in a callback does not."""
+        """Return whether a commit declares how far the application has processed its records.
+
+        Every commit does, except one without explicit offsets inside a rebalance callback.
+        """
         return offsets is not None or not self.in_callback
 
     def _chosen(self, offsets: Offsets | None) -> dict[TopicPartition, OffsetAndMetadata]:
@@ -173,7 +177,7 @@ class Committing:
     # Commits in a transaction.
 
     async def staging(self, offsets: Offsets | None) -> Staging:
-        """Return what a transaction must stage. Raises CommitRefused or WrongUse."""
+        """Return the offsets that a transaction must stage. Raises CommitRefused or WrongUse."""
         if self._automatic:
             raise WrongUse(
                 "automatic commits would cover records whose transaction is aborted; make the"
@@ -232,14 +236,14 @@ class Committing:
             pass  # Read them anyway. The next commit covers them.
 
     async def now_and_then(self, interval_ms: int) -> None:
-        """Commit what is done at every interval, until cancelled."""
+        """Commit the offsets of processed records at every interval, until cancelled."""
         while True:
             await asyncio.sleep(interval_ms / 1_000)
             self._refused.clear()
             self.commit_done(self.pairs)
 
     def commit_done(self, pairs: Sequence[TopicPartition]) -> None:
-        """Queue a commit of what is done in these partitions."""
+        """Queue a commit of the processed records of these partitions."""
         offsets = self._progress.unsent(pairs)
         if not offsets:
             return

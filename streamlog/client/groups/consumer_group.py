@@ -37,7 +37,7 @@ CLOSE_TIMEOUT_MS: Final = 10_000.0
 
 
 class ConsumerGroup:
-    """The extra state of a `Consumer` that has a `group`."""
+    """The consumer group support of one `Consumer`: its membership, rebalances and offset commits."""
 
     def __init__(
         self,
@@ -202,7 +202,7 @@ class ConsumerGroup:
         self._rebalancer.listener = listener
 
     def asked(self) -> None:
-        """Mark the records in hand as done, before more are taken.
+        """Mark the records returned so far as processed, because the application asks for more.
 
         Raises a callback's pending exception, or the error that keeps the consumer from joining.
         """
@@ -224,7 +224,7 @@ class ConsumerGroup:
             await self._placement.place({pair: hold.partition[0]})
 
     def take_back(self, record: ConsumerRecord) -> None:
-        """Rewind to a record that was taken but may not be returned."""
+        """Rewind to a record that was taken from an iterator, but must not reach the application now."""
         pair = TopicPartition(record.topic, record.partition)
         state = self._fetcher.state_of(pair)
         if state is not None:

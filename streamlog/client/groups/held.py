@@ -15,12 +15,12 @@ from streamlog.client.records import TopicPartition
 from streamlog.v1 import group_service_pb2 as pb
 
 REPORTED_MAX: Final = 32
-"""A coordinator keeps this many entries."""
+"""The most partitions with slow records in one heartbeat. A coordinator keeps no more."""
 
 
 @runtime_checkable
 class Holder(Protocol):
-    """A part of the client that knows what the application is working on."""
+    """A part of the client that knows which records the application is working on."""
 
     def unfinished(self) -> Mapping[TopicPartition, range]:
         """Return, for each partition, the first offsets that were begun and are not finished."""
@@ -28,7 +28,7 @@ class Holder(Protocol):
 
 
 class HeldReport:
-    """Compares what is in hand at one heartbeat with what was in hand at the one before."""
+    """Finds the records that the application was still processing at two heartbeats in a row."""
 
     def __init__(self) -> None:
         self._before: Mapping[TopicPartition, range] = {}

@@ -31,9 +31,9 @@ PartitionId = tuple[int, int]
 HEARTBEATS_OPEN_MAX: Final = 64
 """The most unanswered heartbeats that are remembered. Answers to older ones confirm nothing."""
 HEARTBEATS_PER_SESSION: Final = 6
-"""The heartbeat rate until the coordinator sets an interval."""
+"""The number of heartbeats per session timeout, until the coordinator sets an interval."""
 SILENCE_PARTS: Final = 3
-"""The member looks for a new coordinator after a third of the session without an answer."""
+"""The member looks for a new coordinator after 1/`SILENCE_PARTS` of the session without an answer."""
 JOIN_TIMEOUT_MS: Final = 10_000.0
 """How long to wait for a coordinator's answer to a join."""
 MARGIN_PARTS: Final = 10
@@ -76,7 +76,7 @@ class Change:
 
     lost: tuple[Hold, ...] = ()
     revoking: tuple[Hold, ...] = ()
-    """The holds that this assignment newly revokes."""
+    """The owned partitions that this assignment newly revokes."""
     assigned: tuple[Hold, ...] = ()
     given_up: tuple[PartitionId, ...] = ()
     """Revoked partitions that the member no longer holds. It must acknowledge them again."""
@@ -204,7 +204,7 @@ class Member:
         return self.holds.get(hold.partition) is hold
 
     def give_up(self, holds: Iterable[Hold]) -> list[PartitionId]:
-        """End these holds, and return the partitions to acknowledge."""
+        """Stop owning these partitions, and return their ids to acknowledge to the coordinator."""
         given: list[PartitionId] = []
         for hold in holds:
             if self.has(hold):

@@ -63,8 +63,9 @@ class _Call:
         self.over = False
         self.next_beat_ms = 0.0
         self.subscribing: int | None = None
-        """The sequence of the heartbeat that follows a new subscription. Its answer means
-        acceptance.
+        """The sequence number of the heartbeat that was sent after a new subscription.
+
+        An answer to that heartbeat means that the coordinator has accepted the subscription.
         """
         self.leave_sent = False
         self.timer: asyncio.TimerHandle | None = None
@@ -102,8 +103,9 @@ class MembershipStream:
         self._ended = asyncio.Event()
         self._alone_since_ms: float | None = None
         self._asked_ms = 0.0
-        """When the newest attempt began. Its answer may be much older than it seems, if the process
-        was suspended.
+        """When the latest attempt to open a stream began.
+
+        If the process was suspended, the attempt's answer may be much older than it seems.
         """
         self._refused_since_ms: float | None = None
         self._was_member = False
@@ -313,7 +315,7 @@ class MembershipStream:
         return True
 
     def _after(self, error: ClientError) -> float | None:
-        """Return the pause before the next stream in milliseconds, or None to give up."""
+        """Handle the error that ended a stream. Return the pause in milliseconds, or None to give up."""
         now_ms = self._clock.monotonic_ms()
         joined, self._member.joined = self._member.joined, False
         if error.reason in NO_MEMBER:
@@ -348,10 +350,10 @@ class MembershipStream:
         self._rebalancer.changed(change)
 
     def _rival(self, error: ClientError) -> float | None:
-        """Retry for one session timeout while another member has the instance id.
+        """Handle a join that was refused because another member has the instance id.
 
-        A predecessor that has just died expires within that time. A member that outlasts it is
-        alive.
+        The join is retried for one session timeout. A predecessor that has just died expires within
+        that time, and a member that outlasts it is alive.
         """
         first = self._refused_since_ms is None
         refused_ms = self._refused_for_ms()

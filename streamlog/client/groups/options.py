@@ -18,8 +18,9 @@ from streamlog.client.errors import ClientError
 from streamlog.client.records import TopicPartition
 
 SESSION_TIMEOUT_MS: Final = 45_000
+"""The protocol's default session timeout, which applies when the application passes 0."""
 REBALANCE_TIMEOUT_MS: Final = 60_000
-"""The protocol's default, which a timeout of 0 selects. The same holds for the session timeout."""
+"""The protocol's default rebalance timeout, which applies when the application passes 0."""
 AUTO_COMMIT_MS_MAX: Final = 3_600_000
 
 OnPartitions = Callable[[list[TopicPartition]], Awaitable[None] | None]

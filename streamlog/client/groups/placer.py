@@ -35,7 +35,7 @@ class Placer:
         self._backoff = Backoff(RETRY_MS_FIRST, RETRY_MS_MAX, metadata.environment.random)
 
     async def run(self) -> None:
-        """Place partitions whenever some need it, until cancelled."""
+        """Look up start offsets whenever partitions need them, until cancelled."""
         while True:
             await self._placement.missing.wait()
             self._placement.missing.clear()
@@ -46,7 +46,7 @@ class Placer:
                     await asyncio.sleep(self._backoff.next_ms() / 1_000)
 
     def _unplaced(self) -> dict[str, dict[TopicPartition, int]]:
-        """Return the unplaced partitions with their topic ids, grouped by topic."""
+        """Return the partitions without a start offset, with their topic ids, grouped by topic."""
         by_topic: dict[str, dict[TopicPartition, int]] = {}
         for pair in self._placement.unplaced:
             hold = self._member.by_pair.get(pair)

@@ -25,7 +25,7 @@ from streamlog.client.records import TopicPartition
 TAKEN_BEFORE_MAX: Final = 100_000
 """The most lost partitions for which `was_taken_before` is remembered."""
 NOWHERE: Final = -1
-"""A value below every offset."""
+"""The value for "no offset". It is below every real offset."""
 
 
 @dataclass(slots=True, eq=False)
@@ -36,16 +36,18 @@ class _Run:
     """
 
     done: int
+    """The offset after the last record that the application has finished."""
     committed: int = NOWHERE
     """The confirmed committed offset. It starts as NOWHERE, so that the start is committed too."""
     floor: int = NOWHERE
     """The highest offset that a pending commit may still store. Automatic commits must exceed it.
     """
     on_the_way: int = 0
+    """The number of the partition's commits that are not answered yet."""
     turns: int = 0
-    """The number of times that the application has finished its records in hand."""
+    """How often the application has finished its current records of the partition."""
     stated_at: int | None = None
-    """The position at the time when the application last stated its progress with a commit."""
+    """The partition's position when the application last declared its progress with a commit."""
 
 
 class Sent(NamedTuple):
@@ -69,21 +71,24 @@ class Progress:
         self._in_hand: dict[TopicPartition, None] = {}
         """The partitions that were read or moved since the application last asked for records."""
         self._moved: dict[TopicPartition, None] = {}
-        """The partitions in hand whose position was moved."""
+        """The partitions whose position was moved since the application last asked for records."""
         self._lost_in_hand: dict[TopicPartition, None] = {}
         self._taken: dict[TopicPartition, None] = {}
         self._taken_before: dict[TopicPartition, None] = {}
         self._uncovered: dict[TopicPartition, int] = {}
-        """The partitions with returned records that no transaction has covered, and the last ask."""
+        """The partitions with returned records that no transaction has committed.
+
+        Each value is the number of the read call that last returned records of the partition.
+        """
         self.dropped_uncommitted: TopicPartition | None = None
-        """A partition that was dropped while it was read ahead, if there ever was one."""
+        """A partition that was dropped while it had returned but uncommitted records, if any ever was."""
         self._asking: asyncio.Task[Any] | None = None
         self._asks = 0
         self._seen: tuple[int, int] = (0, 0)
         self._handled = 0
         self._waiting = 0
         self.advanced = asyncio.Event()
-        """This event is set when the application may have finished its records in hand."""
+        """An event that is set when the application may have finished its current records."""
 
     # The `Gate` interface, which `RecordSource` calls.
 
@@ -107,9 +112,10 @@ class Progress:
     # Events from the consumer.
 
     def begin(self, pair: TopicPartition, offset: int, committed: int | None) -> None:
-        """Start a partition at an offset, given its committed offset.
+        """Start tracking a partition at an offset, given its committed offset.
 
-        If records of it are in hand, the new start takes effect when the application asks for more.
+        If the application is still processing records of it, the new start takes effect when the
+        application asks for more.
         """
         run = self._runs.get(pair)
         if run is not None and pair in self._in_hand:
@@ -140,7 +146,7 @@ class Progress:
             self._taken_before[pair] = None
 
     def asked(self) -> None:
-        """Mark the records in hand as done, because the application asks for more."""
+        """Mark the records returned so far as done, because the application asks for more."""
         self._asks += 1
         self._asking = asyncio.current_task()
         self._lost_in_hand.clear()
@@ -149,9 +155,9 @@ class Progress:
             self.advanced.set()
 
     def finish(self) -> None:
-        """Mark the records in hand as done, because the application is closing the consumer.
+        """Mark the records returned so far as done, because the application is closing the consumer.
 
-        Records are left out if another running task took them, or if the application has stated its
+        Records are left out if another running task took them, or if the application has declared its
         progress with a commit.
         """
         asking = self._asking
@@ -175,14 +181,17 @@ class Progress:
         self._waiting += more
 
     def handled_count(self) -> int:
-        """Return a counter that has grown since the last call if the application read or waits."""
+        """Return the counter with which heartbeats show that the application is alive.
+
+        It has grown since the last call if the application has read records or is waiting for some.
+        """
         seen = (self._asks, self._source.left_to_iterate)
         if seen != self._seen or self._waiting:
             self._seen = seen
             self._handled += 1
         return self._handled
 
-    # Questions.
+    # Queries.
 
     def is_in_hand(self, pair: TopicPartition) -> bool:
         """Return whether the application may be working on records of this partition."""
@@ -194,7 +203,7 @@ class Progress:
         return run is not None and pair in self._uncovered and self.handed(pair) != run.committed
 
     def unfinished(self) -> dict[TopicPartition, range]:
-        """Return the offsets of the records that the application has in hand.
+        """Return the offsets of the records that the application is still processing.
 
         Nothing is returned if it took records of several partitions together, because it is not
         known which partition it is working on.
@@ -211,7 +220,7 @@ class Progress:
 
     @property
     def lost_in_hand(self) -> list[TopicPartition]:
-        """The partitions that were lost with records in hand, since the application last asked."""
+        """The partitions that were lost with unfinished records since the application's last read."""
         return list(self._lost_in_hand)
 
     def was_taken_before(self, pair: TopicPartition) -> bool:
@@ -248,7 +257,7 @@ class Progress:
     # Commits.
 
     def committed_elsewhere(self, pair: TopicPartition, offset: int) -> Callable[[], None]:
-        """Return a function that notes that a transaction has committed this offset."""
+        """Return a function to call once a transaction has committed this offset."""
         run, ask = self._runs.get(pair), self._uncovered.get(pair)
         covers = offset == self.handed(pair) and self._source.iterated_at(pair) is None
 

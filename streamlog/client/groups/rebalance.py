@@ -32,18 +32,21 @@ from streamlog.client.records import TopicPartition
 from streamlog.client.transport import Clock
 
 IN_HAND_MARGINS: Final = 3.0
-CALLBACK_MARGINS: Final = 2.0
-COMMIT_MARGINS: Final = 1.0
-"""The margins for `Member.revocation_ends_ms` that give the deadlines for the records in hand, the
-callback and the commit.
+"""How many safety margins before the rebalance timeout the wait for unfinished records ends.
+
+See `Member.revocation_ends_ms`.
 """
+CALLBACK_MARGINS: Final = 2.0
+"""How many safety margins before the rebalance timeout the `on_revoked` callback must end."""
+COMMIT_MARGINS: Final = 1.0
+"""How many safety margins before the rebalance timeout a revocation's last commit must end."""
 
 
 class Listener(Protocol):
-    """A part of the client, such as `Worker`, that processes records between the reading calls.
+    """A part of the client, such as `Worker`, that is notified of revoked and lost partitions.
 
-    While there is a listener, a revocation does not wait for the next read, because the listener
-    knows best which records are in hand.
+    It processes records between the reading calls. While there is a listener, a revocation does not
+    wait for the next read, because the listener knows best which records are unfinished.
     """
 
     async def revoked(self, partitions: Sequence[TopicPartition]) -> None:
@@ -212,7 +215,7 @@ class Rebalancer:
                     self._report_error(error)
 
     def _ready_to_go(self) -> list[Hold]:
-        """Return the revoked holds that have no records in hand, or whose deadline has come."""
+        """Return the revoked partitions that have no unfinished records, or whose deadline has come."""
         now_ms = self._clock.monotonic_ms()
         return [
             hold

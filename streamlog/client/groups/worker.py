@@ -51,7 +51,7 @@ COMMIT_MS_MIN: Final = 10
 COMMIT_MS_MAX: Final = 60_000
 RETRY_MS_FIRST: Final = 50
 RETRY_MS_MAX: Final = 5_000
-"""The pause before a retry starts at RETRY_MS_FIRST and doubles up to this limit."""
+"""The longest pause before a retry. The pause starts at RETRY_MS_FIRST and doubles."""
 WAIT_MS: Final = 60_000.0
 """The timeout of one wait for records. The worker then simply waits again."""
 FENCED_LOOK_MS: Final = 20.0
@@ -75,7 +75,7 @@ Key = Callable[[ConsumerRecord], Hashable | None]
 
 @runtime_checkable
 class Source(Protocol):
-    """A source is the part of a group consumer that a worker uses."""
+    """The methods of a group consumer that a worker uses."""
 
     async def getmany(
         self, *, max_records: int = ..., timeout_ms: float = ...
@@ -116,7 +116,7 @@ class _Share:
     running: int = 0
     """The number of the partition's records that handlers are working on."""
     leaving: asyncio.Event = field(default_factory=asyncio.Event)
-    """This event is set when no further record of the partition may start."""
+    """An event that is set when no further record of the partition may start."""
     committed: int | None = None
     """The highest offset that is known to be committed."""
     is_paused: bool = False
@@ -124,6 +124,8 @@ class _Share:
 
 @dataclass(slots=True, eq=False)
 class _Job:
+    """One record that waits for the handler or is being handled."""
+
     share: _Share
     record: ConsumerRecord
     taken: Taken
@@ -544,7 +546,7 @@ class Worker:
     def _on_commit(
         self, shares: Mapping[TopicPartition, _Share], offsets: Mapping[tuple[str, int], int]
     ) -> Callable[[ClientError | None, Any], None]:
-        """Return a commit callback that has failed offsets sent again, if we still own them."""
+        """Return a commit callback that schedules failed offsets again, if they are still owned."""
 
         def committed(error: ClientError | None, _: object) -> None:
             if error is not None:
@@ -587,7 +589,10 @@ class Worker:
         self.stop()
 
     def _fail_unless_cancelled(self, raised: BaseException) -> None:
-        """Keep an exit inside the task, where it would end the event loop with all other handlers."""
+        """Stop the worker with a task's exception, but let a cancellation propagate.
+
+        SystemExit is caught too, because it would end the event loop with all other handlers.
+        """
         error = own_error(raised)
         if error is None and isinstance(raised, asyncio.CancelledError | GeneratorExit):
             raise raised

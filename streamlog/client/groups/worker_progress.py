@@ -16,7 +16,7 @@ from dataclasses import dataclass
 
 @dataclass(slots=True)
 class Taken:
-    """A record that was read and is not yet below the position."""
+    """A record that a worker has read, and that the committable offset has not passed yet."""
 
     offset: int
     is_done: bool = False
@@ -24,7 +24,7 @@ class Taken:
 
 
 class PartitionProgress:
-    """The progress in one partition, from its assignment until it is revoked or lost.
+    """A worker's progress in one partition, from its assignment until it is revoked or lost.
 
     It keeps one small object per record at or above the position. The caller limits their number by
     watching `window`.

@@ -283,7 +283,7 @@ class ReplicaTier:
 
 @dataclass(frozen=True, slots=True)
 class ReplicaCleaning:
-    """How far a node's cleaner has come with one replica.
+    """The progress of a node's cleaner on one replica.
 
     Attributes:
         compacts: Whether the topic is compacted. If not, the cleaner only merges batches or erases
@@ -301,9 +301,9 @@ class ReplicaCleaning:
             compacted further.
         postponed_by: Why the leader orders no cleaning: "queue" if a queue with `hold.retention`
             still needs the records, "tier" if the partition still has records in the object store,
-            "coordinator" if a coordinator of queues does not answer,
-            "metadata" if the node's metadata may be stale, or "clock" if the time is uncertain. It
-            is "" otherwise, and on followers.
+            "coordinator" if a coordinator of queues does not answer, "metadata" if the node's
+            metadata may be stale, or "clock" if the time is uncertain. It is "" otherwise, and on
+            followers.
         postponed_ms: How long the leader has been unable to give an order, or 0.
         waits_for_transaction: The transactional id of the open transaction for whose end a due pass
             is waiting, or "".
@@ -566,9 +566,7 @@ class Admin(
         self._coordinators = CoordinatorCalls(self._metadata)
         self._clock = self._metadata.environment.clock
         self._created: dict[str, None] = {}
-        """The topics that this object created. The next node asked may learn of them a moment
-        later.
-        """
+        """The topics that this object created. Other nodes may learn of them a moment later."""
 
     async def __aenter__(self) -> Self:
         return self
@@ -803,7 +801,7 @@ class Admin(
     async def _look_up_records(
         self, offsets: Mapping[TopicPartition, int], timeout_ms: float
     ) -> dict[TopicPartition, RecordAt]:
-        """Look up the record at each offset, where a leader answers in time. Raises ClientError."""
+        """Look up the record at each offset, for the leaders that answer in time. Raises ClientError."""
         ids = await self._metadata.partition_ids(list(offsets))
         found = await self._lookup.records_at({ids[p]: offsets[p] for p in ids}, timeout_ms)
         return {pair: found[each] for pair, each in ids.items() if each in found}
@@ -811,9 +809,8 @@ class Admin(
     async def trim(self, before: Mapping[tuple[str, int], int]) -> dict[TopicPartition, int]:
         """Permanently delete the oldest records of partitions.
 
-        Below cluster version 9, the batch that contains the given offset is kept whole.
-        An offset below the current start
-        changes nothing.
+        Below cluster version 9, the batch that contains the given offset is kept whole. An offset
+        below the current start changes nothing.
 
         Args:
             before: The offset below which to delete, for each (topic, number) pair.
@@ -895,6 +892,7 @@ class Admin(
     async def _stored(
         self, address: str, request: pb.DescribeReplicasRequest
     ) -> pb.DescribeReplicasResponse:
+        """Ask one node to describe its replicas, and retry while a quota throttles the call."""
         policy = self._metadata.policy
         retries = RetryBudget(self._metadata.environment, policy.total_timeout_ms)
         while True:

@@ -119,6 +119,10 @@ class ErasureOperations:
         return report
 
     async def _survey(self, topic: str, receipt: Receipt, *, finish: bool) -> ErasureReport:
+        """Ask every node for the state of an erasure, and combine the answers into a report.
+
+        With `finish`, the nodes also drop their cached records and begin to purge their journals.
+        """
         cluster = await self._describe(topic)
         receipt.check(cluster.cluster_id, topic, cluster.topics[0].topic_id)
         request = pb.DescribeErasureRequest(

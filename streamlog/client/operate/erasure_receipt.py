@@ -22,7 +22,7 @@ _TIME_END_MS: Final = 1 << 47
 
 
 class Receipt(NamedTuple):
-    """Says where an erasure was ordered. The two lists are indexed by partition.
+    """The log positions at which an erasure was ordered. The two lists are indexed by partition.
 
     The fields with defaults are only passed on to `ErasureReport`, which describes them.
     """
@@ -93,7 +93,7 @@ class Receipt(NamedTuple):
             )
 
     def orders(self) -> list[ErasureOrdered]:
-        """Return the orders in the form in which nodes take them."""
+        """Return each partition's erasure order as the protobuf message that nodes expect."""
         pairs = zip(self.positions, self.recovery_epochs, strict=True)
         return [
             ErasureOrdered(partition=number, position=position, recovery_epoch=epoch)

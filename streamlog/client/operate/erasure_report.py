@@ -133,7 +133,7 @@ class ErasureReport:
 def report_of(
     cluster: pb.GetMetadataResponse, receipt: Receipt, answers: Answers, now_ms: int
 ) -> ErasureReport:
-    """Return the report. `cluster` describes the erasure's topic and no other."""
+    """Build an erasure's report from the nodes' answers. `cluster` describes only the erased topic."""
     topic, addresses = cluster.topics[0], {node.node_id: node.address for node in cluster.nodes}
     for answer in list(answers.values()):
         for node_id in () if isinstance(answer, str) else answer.known_node_ids:

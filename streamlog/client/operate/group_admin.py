@@ -44,7 +44,7 @@ from streamlog.model.errors import Reason
 from streamlog.v1 import group_service_pb2 as pb
 
 LAG_TIMEOUT_MS: Final = 3_000.0
-"""How long the rest of a description waits for the lag."""
+"""How long `describe_group` waits for the partitions' leaders to report the lag."""
 PAGE_SIZE: Final = 1_000
 """The number of consumer groups or offsets per page. A page must fit into one message, even with 4
 KiB of metadata per offset.
@@ -292,7 +292,7 @@ class GroupOperations:
         )
         return answer.deleted_count
 
-    # How.
+    # Calls to the nodes.
 
     async def _groups_of(self, address: str, node_id: int) -> list[GroupListing]:
         request = pb.ListGroupsRequest(page_size=PAGE_SIZE)

@@ -30,7 +30,7 @@ _COUNTS: Final = ("ready", "unacknowledged", "consumers")
 
 
 class MessagingOperations:
-    """The methods of `Admin` for what AMQP clients use."""
+    """The base class of `Admin` for virtual hosts, exchanges, queues, bindings and connections."""
 
     _metadata: ClusterMetadata
 
@@ -382,7 +382,10 @@ class MessagingOperations:
 
 
 def given_filters(**filters: str | None) -> dict[str, Any]:
-    """Return the filters that were given. An empty one would silently match everything."""
+    """Return the filters that are not None.
+
+    Raises ValueError for an empty one, which would silently match everything.
+    """
     given = {field: value for field, value in filters.items() if value is not None}
     check_text(**given)
     for field, value in given.items():

@@ -94,8 +94,8 @@ class MessagingQueue:
         unacknowledged: The number of messages that were delivered, and are not settled.
         consumers: The number of its consumers on all nodes.
         problems: An explanation of each problem, by its kind: "no_host", "not_forwarded",
-            "subscriber_behind",
-            "missing_exchange", "dead_end", "missing_topic", "mistaken_key" or "owner_denied".
+            "subscriber_behind", "missing_exchange", "dead_end", "missing_topic", "mistaken_key" or
+            "owner_denied".
     """
 
     vhost: str

@@ -14,7 +14,7 @@ if TYPE_CHECKING:
     from streamlog.client.consume.consumer import Consumer
 
 LOOKUP_MS: Final = 2_000
-"""How long `readable_bounds` waits for a leader. It then leaves the partition's bounds whole."""
+"""How long `readable_bounds` waits for a leader, before it leaves that partition's bounds as they are."""
 
 Offsets = dict[tuple[str, int], int]
 Bounds = Mapping[tuple[str, int], tuple[int, int]]
@@ -29,9 +29,9 @@ async def bounds_of(admin: Admin, pairs: Sequence[tuple[str, int]]) -> Bounds:
 
 
 async def readable_bounds(admin: Admin, bounds: Bounds) -> Bounds:
-    """Cut the result of `bounds_of` off at each partition's first open transaction.
+    """Limit each partition's end to its first open transaction, because reading further would wait.
 
-    Reading beyond that would wait. Raises ClientError.
+    `bounds` is a result of `bounds_of`. Raises ClientError.
     """
     ends = {TopicPartition(*pair): end for pair, (_, end) in bounds.items()}
     found = await admin._look_up_records(ends, LOOKUP_MS)  # noqa: SLF001 - a part of the client
@@ -81,7 +81,10 @@ def outside(wanted: Offsets, bounds: Bounds) -> list[str]:
 def planned(
     known: Iterable[GroupPartitionLag], bounds: Bounds, wanted: Offsets
 ) -> list[dict[str, Any]]:
-    """Return a row per partition, with the committed offset and the new one within the bounds."""
+    """Plan an offset reset: return a row per partition with its committed offset and its new one.
+
+    The new offset is clipped to the partition's bounds.
+    """
     committed = committed_offsets(known)
     owners = {(each.topic, each.partition): each.member_id or None for each in known}
     rows = []

@@ -22,7 +22,7 @@ SCHEMA_TYPES: Final = tuple(name.removeprefix(_TYPE) for name in pb.SchemaType.k
 LEVELS: Final = tuple(name.removeprefix(_LEVEL) for name in pb.CompatibilityLevel.keys()[1:])
 MODES: Final = tuple(name.removeprefix(_MODE) for name in pb.SubjectMode.keys()[1:])
 _CHANGES: Final = (pb.RegisterSchemaRequest, pb.ImportSchemaRequest, pb.AlterSubjectConfigRequest)
-"""The changes that are safe to repeat."""
+"""The requests that change the registry and are safe to repeat."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -483,14 +483,14 @@ def _id(schema_id: int) -> int:
 
 
 def _number(version: int | str | None) -> int:
-    """Return a version as requests have it, where 0 stands for the latest or the next one."""
+    """Validate a version, and return its number for a request. 0 means the latest or the next one."""
     if version is None or version == "latest":
         return 0
     return whole_number("version", version, 1, NUMBER_MAX)
 
 
 def schema_message(schema: SchemaDefinition) -> pb.Schema:
-    """Check a definition, and return it as requests have it. Raises TypeError or ValueError."""
+    """Validate a schema definition, and convert it to protobuf. Raises TypeError or ValueError."""
     if not isinstance(schema, SchemaDefinition):
         raise TypeError(f"schema is of type {type(schema).__name__}; give a SchemaDefinition")
     check_text(text=schema.text)

@@ -29,7 +29,7 @@ class Survivor:
     """The term of its last entry, or 0 if the node's version does not report it."""
     end_offset: int
     objection: str = ""
-    """Why its node would refuse the recovery, which is that a majority seems to be alive."""
+    """Why the replica's node would refuse the recovery (a majority seems to be alive), or ""."""
     end_slot: int = 0
     """The number of control entries at the end of its log that take no offset."""
 
@@ -48,12 +48,12 @@ def _rank(survivor: Survivor) -> tuple[int, int, int]:
 
 @dataclass(frozen=True, slots=True)
 class Survivors:
-    """The nodes' answers about their replicas."""
+    """The replica that was chosen for a forced recovery, and what all other nodes report about theirs."""
 
     chosen: Survivor
     others: tuple[Survivor, ...] = ()
     unfit: tuple[tuple[int, str], ...] = ()
-    """The nodes of members whose log cannot be used, each with the reason."""
+    """The node id of each group member whose log cannot be used, with the reason."""
     silent: tuple[int, ...] = ()
     """The nodes that did not answer, and so may have any log."""
 
@@ -86,7 +86,7 @@ class Survivors:
 async def find_survivors(
     planned: Recovery, address: str, ask: Callable[[str], Awaitable[Recovery]]
 ) -> Survivors:
-    """Ask every other node that the chosen node knows about its replica.
+    """Ask every other node that the chosen node knows whether it has a replica, and how complete.
 
     Args:
         planned: The result of a dry run on the chosen node.

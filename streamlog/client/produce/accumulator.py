@@ -36,7 +36,7 @@ STEP_BYTES_MAX: Final = 16 * 1024
 
 
 class Accumulator:
-    """Opens, grows and seals batches."""
+    """Opens, grows and seals a producer's batches, within the memory limit `buffer_bytes`."""
 
     def __init__(
         self,
@@ -52,8 +52,9 @@ class Accumulator:
         self.buffer_bytes = buffer_bytes
         self.reserved_bytes = 0
         self.since_ms: float | None = None
-        """While already accepted records are being moved into batches, the time of their
-        acceptance.
+        """When the records that are now being moved into batches were accepted, or otherwise None.
+
+        Such records waited for their topic's metadata, and are never refused for lack of memory.
         """
         self.clock = clock
         self._linger_ms = linger_ms

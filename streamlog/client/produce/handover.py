@@ -49,7 +49,7 @@ class Handover:
         self._max_block_s = None if max_block_ms is None else max_block_ms / 1_000
         self._waiting: deque[Handed] = deque()
         self._taken: deque[Handed] = deque()
-        """The records that are being passed to the producer. Only the loop's thread uses this."""
+        """The records that are being passed to the producer. Only the loop's thread accesses them."""
         self._lost = 0
         """The number of records without a callback that failed here since the last report."""
         self._first_error: ClientError | None = None
@@ -115,6 +115,7 @@ class Handover:
             self._refuse(closed("producer"), on_delivery)
 
     async def _account(self, ending: Awaitable[None]) -> None:
+        """Await a flush or a close, and raise RecordsLost for its losses together with those here."""
         lost, self._lost = self._lost, 0
         first_error, self._first_error = self._first_error, None
         try:
@@ -161,4 +162,4 @@ class Handover:
 
 
 def _nobody(place: RecordMetadata | None, error: ClientError | None) -> None:
-    """Ignore the failure of a marker whose waiter has already given up."""
+    """Ignore the failure of a flush marker, whose waiter has already given up."""

@@ -25,7 +25,9 @@ from streamlog.client.transport import ClientStream, Clock, TransportError
 from streamlog.v1.log_service_pb2 import ProduceRequest, ProduceResponse, ProduceResult
 
 UNANSWERED_BATCHES_MAX: Final = 64
-"""The most batches in flight per leader. More would only queue there, while here they keep filling.
+"""The most batches in flight per leader.
+
+More would only queue at the leader, while in the producer they can keep filling.
 """
 MESSAGE_BYTES_WANTED: Final = 1024 * 1024
 """The target size of a message. It keeps the first batches from waiting for many later ones."""
@@ -122,7 +124,7 @@ class LeaderStream:
         return queues
 
     def stalled_since_ms(self) -> float | None:
-        """Return since when the oldest unanswered request has been the oldest, or None.
+        """Return the time since which the oldest unanswered request has been first in line, or None.
 
         Time spent behind other requests does not count, because a quota can make it long.
         """

@@ -48,7 +48,7 @@ IDENTITY_RESETS_MAX: Final = 3
 
 
 class RecordMetadata(NamedTuple):
-    """This says where a produced record was stored.
+    """The place where a produced record was stored.
 
     Attributes:
         topic: The name of the topic.
@@ -96,8 +96,9 @@ class Batch:
     """The size of `content` when the payload was built."""
     reserved_bytes: int = 0
     deliveries: list[tuple[int, int, Delivery]] | None = None
+    """The index, the timestamp and the delivery callback of each record that has a callback."""
     all_reported: bool = False
-    """Whether the `deliveries` report for all records, and not only for their own."""
+    """Whether the callbacks in `deliveries` report for the whole batch, and not for single records."""
     waiters: list[Callable[[], None]] | None = None
     expected_end_offset: int | None = None
     payload: bytes | None = None
@@ -112,7 +113,7 @@ class Batch:
     identity_resets: int = 0
     sent_ms: float = 0.0
     throttled_ms: float = 0.0
-    """How long a quota has held it back. This time does not count toward the delivery timeout."""
+    """How long a quota has delayed the batch. This time does not count toward the delivery timeout."""
     outstanding: bool = False
     indefinite: bool = False
     resolved: bool = False
@@ -143,7 +144,7 @@ class PartitionQueue:
     """The uncompressed size that certainly fits into one batch of the topic."""
     identity: ProducerIdentity | None = None
     flags: int = 0
-    """The flags that all its batches get. That is TRANSACTIONAL or none."""
+    """The batch flags that all batches of the partition get: TRANSACTIONAL or none."""
     next_sequence: int = 0
     after_ids: bool = False
     """Whether the last batch sent had record ids."""
@@ -174,7 +175,7 @@ class PartitionQueue:
 
     @property
     def may_seal(self) -> bool:
-        """Whether the open batch is overdue and no other batch of the partition is in its way."""
+        """Whether the open batch's linger time has ended, and the batch could be sent next."""
         return self.overdue and not self.waiting and len(self.in_flight) < self.max_in_flight
 
     def take_next(self, now_ms: float) -> Batch:

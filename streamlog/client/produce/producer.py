@@ -91,7 +91,7 @@ IN_FLIGHT_MAX: Final = 5
 """The number of batches that a leader remembers per producer and partition."""
 CLOSE_AFTER_ERROR_MS: Final = 5_000
 TRANSACTION_TIMEOUTS_MS: Final = 100, 86_400_000
-"""The allowed range. A smaller number is probably in seconds, and few transactions would meet it."""
+"""The allowed range of `transaction_timeout_ms`. A smaller number was probably meant as seconds."""
 SINGLE_RECORDS: Final = 8
 """The number of records sent one by one after the compiled codec has declined a whole run."""
 
@@ -99,7 +99,7 @@ Serializer = Callable[[Any], bytes]
 
 
 class _Serialized(NamedTuple):
-    """Takes the place of a record's value when the serializers have already run."""
+    """An already serialized key and value, passed as a record's value so that serializers skip it."""
 
     key: bytes | None
     value: bytes | None
@@ -244,7 +244,7 @@ class Producer:
         self._max_block_ms = max_block_ms
         self._key_serializer, self._value_serializer = key_serializer, value_serializer
         self._serializing = threading.RLock()
-        """The blocking producer's threads take turns, so serializers need not be thread-safe."""
+        """A lock around the serializers, so that they need not be thread-safe in a blocking producer."""
         self._serializes = key_serializer is not None or value_serializer is not None
         self._max_in_flight = max_in_flight
         self._retry_backoff_ms = retry_backoff_ms
@@ -755,7 +755,7 @@ class Producer:
         return key, value
 
     def _detached(self, key: Any, value: Any) -> tuple[Any, Any]:
-        """Return a key and a value for a later send, which the caller's objects no longer affect.
+        """Serialize or copy a key and a value, so that the caller may change its objects before the send.
 
         Any thread may call this.
         """
@@ -878,7 +878,7 @@ class Producer:
             return None
 
     async def _writer_in_time(self, topic: str) -> TopicWriter | UnloadedTopic:
-        """Return the topic's writer, or its holding area if `max_block_ms` passes first."""
+        """Return the topic's writer, or its `UnloadedTopic` buffer if `max_block_ms` passes first."""
         if self._max_block_ms is not None:
             with suppress(TimeoutError):
                 async with asyncio.timeout(self._max_block_ms / 1_000):
@@ -887,7 +887,7 @@ class Producer:
         return await self.writer(topic)
 
     def _unloaded_topic(self, topic: str) -> UnloadedTopic:
-        """Return the holding area for records of a topic whose metadata is not loaded."""
+        """Return the buffer for the records of a topic whose metadata is not loaded yet."""
         if self._session is not None:
             raise WrongUse(
                 "a producer with a transactional_id sends only in transactions; call tx.send"
@@ -971,7 +971,7 @@ class Producer:
         if losses.first_error is not None:
             raise RecordsLost(losses.records, losses.first_error)
 
-    # Inside ----------------------------------------------------------------------------------
+    # Internals -------------------------------------------------------------------------------
 
     def _check_open(self) -> None:
         self._home.check()

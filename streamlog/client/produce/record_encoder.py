@@ -27,7 +27,7 @@ BATCH_CONTENT_BYTES_MAX: Final = 64 * 1024 * 1024
 TIMESTAMP_BITS: Final = 62
 TIMESTAMP_MS_MAX: Final = 2**TIMESTAMP_BITS - 1
 TIMESTAMP_MS_MIN: Final = -TIMESTAMP_MS_MAX
-"""The difference of any two timestamps fits in the 64 bits of a record's delta."""
+"""The lowest timestamp. The range is such that any difference fits in a record's 64-bit delta."""
 
 Headers = Iterable[tuple[str, bytes | None]] | Mapping[str, bytes | None]
 

@@ -36,7 +36,7 @@ def parts_of(record: Sendable, *, lists: bool) -> RecordParts:
 
 
 def name_record(error: Exception, where: str) -> Exception:
-    """Add to an error which record caused it, and what happened to the others."""
+    """Return the error with `where` added, which names the failed record and the fate of the others."""
     if type(error) in (TypeError, ValueError):
         return type(error)(f"{where}: {error}")
     if isinstance(error, SchemaMismatch):

@@ -59,7 +59,7 @@ _BUSY_REASONS: Final = frozenset(
         Reason.SCHEMA_REGISTRY_UNAVAILABLE.name,
     }
 )
-"""The reasons that come from the correct leader, so that refreshing metadata would not help."""
+"""The error reasons that come from the correct leader, so that a metadata refresh would not help."""
 _SEQUENCE_REASONS: Final = frozenset(
     {Reason.OUT_OF_ORDER_SEQUENCE.name, Reason.PRODUCER_FENCED.name}
 )
@@ -114,7 +114,7 @@ class Sender:
         self._identity_wanted = asyncio.Event()
         self._transactional_id = ""
         self._in_transaction: dict[PartitionQueue, None] = {}
-        """The partitions that have the identity of the current transaction."""
+        """The partitions that use the producer id and epoch of the current transaction."""
         self._tasks = Tasks(self.on_defect)
         self._on_broken = on_broken
         self._closed = False
@@ -518,7 +518,7 @@ class Sender:
         self._resolve(batch, error=error)
         self.pump(queue)
 
-    # Ends ------------------------------------------------------------------------------------
+    # Outcomes --------------------------------------------------------------------------------
 
     def lose(self, records: int, error: ClientError) -> None:
         """Count failed records that have no callback."""

@@ -46,6 +46,7 @@ from streamlog.model.text import counted
 _VARINTS_END: Final = RECORDS_MAX - 64
 """For a record smaller than this, every length has its varint in the table."""
 _NEIGHBOURS_MAX: Final = 4
+"""How many of the following partitions are compared when keyless records move to a new one."""
 STICKY_MS: Final = 100
 """Records without a key move to another partition after this time, or after a full batch. Records
 that arrive together are stored together, and the load evens out over time.
@@ -88,7 +89,7 @@ class TopicWriter:
     def bind(self, view: TopicView) -> list[PartitionQueue]:
         """Apply newer metadata. If the topic was recreated, return the old partition queues.
 
-        The caller must move their waiting batches to their successors.
+        The caller must move their waiting batches to the new topic's queues.
         """
         abandoned: list[PartitionQueue] = []
         if view.topic_id != self.topic_id:
@@ -273,7 +274,7 @@ class TopicWriter:
         )
 
     def _move_on(self) -> None:
-        """Choose the next partition for keyless records, skipping neighbours with longer queues."""
+        """Move keyless records to the one of the next few partitions that has the shortest queue."""
         count = len(self._queues)
         best = min(
             range(1, min(_NEIGHBOURS_MAX, count) + 1),

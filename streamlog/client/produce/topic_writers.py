@@ -152,7 +152,7 @@ class TopicWriters:
         return [*self.known.values(), *(writer for writer in handed if writer is not None)]
 
     def _place_of(self, topic: str) -> TopicWriter | UnloadedTopic:
-        """Return where the topic's next record goes. Raises ClientError if the producer is closed."""
+        """Return the writer or the buffer for a topic's next record. Raises ClientError if closed."""
         if self._closed_error is not None:
             raise self._closed_error
         return self.known.get(topic) or self.unloaded(topic)

@@ -55,7 +55,7 @@ class _Waiting:
 
 
 class UnloadedTopic:
-    """The holding area for the records of one topic."""
+    """Buffers a producer's records for one topic, until the topic's metadata has been loaded."""
 
     def __init__(
         self,
@@ -85,7 +85,7 @@ class UnloadedTopic:
         self.writer: TopicWriter | None = None
         """The writer, as soon as the topic is loaded. The held records go to it first."""
         self._is_over = False
-        """Whether this holding area accepts no more records."""
+        """Whether loading has ended, so that this buffer accepts no more records."""
         self._make_writer, self._lose, self._place_of = make_writer, lose, place_of
         self._metadata = metadata
         self._accumulator = accumulator
@@ -93,9 +93,7 @@ class UnloadedTopic:
         self._metadata_timeout_ms = metadata_timeout_ms
         self._waiting: deque[_Waiting] = deque()
         self._partitions = 1
-        """The partition count that the held records need. New partitions may not be known
-        everywhere.
-        """
+        """The partition count that the held records need. Some nodes may not know new partitions yet."""
 
     @property
     def records(self) -> int:
@@ -161,7 +159,10 @@ class UnloadedTopic:
         self._add(1, size_bytes, send, partial(self._report_failure, on_delivery))
 
     async def loaded(self) -> TopicWriter:
-        """Return the writer once it has all earlier records. Raises as `ClusterMetadata.topic`."""
+        """Wait until the topic's writer has received all earlier records, and return the writer.
+
+        Raises the errors of `ClusterMetadata.topic`.
+        """
         future: asyncio.Future[TopicWriter] = asyncio.get_running_loop().create_future()
         self._add(0, 0, partial(_resolve, future), partial(_refuse, future))
         return await future

@@ -222,7 +222,7 @@ class QueueOperations:
                 await describe()
 
     async def _create_topics_of(self, request: pb.CreateQueueRequest, partitions: int) -> None:
-        """Create the topics of a definition that the node has found valid in all other respects."""
+        """Create the missing topics of a new queue, whose definition a node has otherwise accepted."""
         topics = list(dict.fromkeys(each.topic for each in request.definition.bindings))
         with suppress(QueueUnknown):
             existing = await self.describe_queue(request.queue)

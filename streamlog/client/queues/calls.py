@@ -23,10 +23,10 @@ async def call_queues(
     on_repeat: Callable[[], None] | None = None,
     on_failure: Callable[[ClientError], None] | None = None,
 ) -> ResponseT:
-    """Call the method that takes this request. Raises ClientError.
+    """Send a request of QueueService or ScheduleService to any node. Raises ClientError.
 
     A Receive whose response is lost is repeated. Its messages return when their leases end.
-    `ClusterMetadata.call_any` describes the two functions.
+    `ClusterMetadata.call_any` describes `on_repeat` and `on_failure`.
     """
     return await metadata.call_any(
         request,

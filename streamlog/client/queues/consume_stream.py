@@ -33,7 +33,7 @@ RETRY_MS_MAX: Final = 2_000
 ATTEMPTS: Final = 20
 """After this many failed attempts to connect, the next ones wait until the worker polls again."""
 REFUSED_S: Final = 30.0
-"""The pause after a node has refused the stream for good, as an older release does."""
+"""The pause after a node has permanently refused the stream, as an older release does."""
 
 Outcome = asyncio.Future[list[pb.SettleResult] | ClientError]
 Pending = tuple[pb.Settlement, Outcome]
@@ -47,7 +47,10 @@ class _Poll(NamedTuple):
 
 
 class ConsumeStream:
-    """The stream of one `Queue`. `hand_back` gets the settlements that a broken stream leaves."""
+    """The bidirectional stream on which one `Queue` polls for messages and settles them.
+
+    When the stream breaks, its unanswered settlements are passed to `hand_back`.
+    """
 
     def __init__(
         self,
@@ -62,7 +65,7 @@ class ConsumeStream:
         """Whether the coordinator has confirmed the stream, and it has not broken since."""
         self._coordinator = ""
         self._request = pb.ConsumeRequest()
-        """The credit that the next request carries."""
+        """The next request, which holds the credit of a poll that has not been sent yet."""
         self._unsent: deque[Pending] = deque()
         self.unconfirmed: deque[Pending] = deque()
         """The settlements that were accepted and are not answered yet, whether sent or not."""
@@ -72,7 +75,7 @@ class ConsumeStream:
         self._quiet_s = 0
         self._is_idle = False
         self._results_wait_ms: int | None = None
-        """The shortest wait for results that was asked for since the last request."""
+        """The shortest `results_wait_ms` of the settlements that wait to be sent, or None."""
 
     def open_soon(self) -> None:
         """Connect in the background, unless that is under way."""
@@ -86,7 +89,7 @@ class ConsumeStream:
         self._wake_writer()
 
     def end_poll(self) -> None:
-        """Have the poll answered now, with the messages that are on their way or with none."""
+        """End the current poll now. It returns the messages that are already in transit, if any."""
         if self._poll is not None and self._request.credit:
             self._request = pb.ConsumeRequest()
             self._answer_poll(None)
@@ -95,7 +98,7 @@ class ConsumeStream:
             self._wake_writer()
 
     def settle(self, pending: Pending, results_wait_ms: int) -> None:
-        """Send a settlement on an open stream. The node may hold back its result for this long."""
+        """Send a settlement on an open stream. The node may delay its result by `results_wait_ms`."""
         if self._results_wait_ms is None or results_wait_ms < self._results_wait_ms:
             self._results_wait_ms = results_wait_ms
         self._unsent.append(pending)
@@ -103,7 +106,7 @@ class ConsumeStream:
         self._wake_writer()
 
     def hurry_results(self) -> None:
-        """Have the results of all settlements so far sent as soon as they are committed."""
+        """Ask the node to send the results of all settlements so far as soon as they are committed."""
         if self.unconfirmed:
             self._results_wait_ms = 0
             self._wake_writer()
@@ -129,7 +132,11 @@ class ConsumeStream:
     # Connecting.
 
     async def _keep_open(self) -> None:
-        """Reconnect even if the worker is busy, because a new coordinator waits for its report."""
+        """Open streams, one after another, until one is idle or too many attempts have failed.
+
+        This reconnects even while the worker is busy, because a new coordinator waits for the worker to
+        report which messages it holds.
+        """
         backoff = Backoff(RETRY_MS_FIRST, RETRY_MS_MAX, self._metadata.environment.random)
         self._is_idle = False
         await self._metadata.learn_spare_addresses(self._metadata.candidates()[0])
@@ -247,7 +254,10 @@ class ConsumeStream:
                 request = self._next_request()
 
     def _next_request(self) -> pb.ConsumeRequest:
-        """Join what waits to be sent. The coordinator handles a run of acknowledgements at once."""
+        """Build one request from the pending credit and settlements.
+
+        Consecutive acknowledgements are merged, because the coordinator handles them at once.
+        """
         request, self._request = self._request, pb.ConsumeRequest()
         if self._results_wait_ms is not None:
             request.results_wait_ms = self._results_wait_ms

@@ -47,14 +47,14 @@ RETRY_S: Final = 1.0
 CANCEL_S: Final = 3.0
 """How long a cancelled run waits for the cluster to confirm its last settlements."""
 POLL_ENDS_S: Final = 0.1
-"""How long a cancelled poll gets to end at the node, which does not confirm that it has."""
+"""How long to wait for a cancelled poll to end at the node, which sends no confirmation."""
 TIME_LIMIT_MS_MAX: Final = 30 * 86_400_000
 
 FinalErrors = type[Exception] | tuple[type[Exception], ...]
 RunAlone = Callable[[Message[Any]], bool]
 
 HANDLING: Final[ContextVar[Handlers | None]] = ContextVar("streamlog.client.run", default=None)
-"""The run whose handler is the current code. Handler threads inherit it."""
+"""The `Handlers` whose handler is running the current code, or None. Handler threads inherit it."""
 
 _CLOSING: Final[set[asyncio.Task[None]]] = set()
 
@@ -104,14 +104,20 @@ class RunOptions:
 
 
 def close_in_background(close: Coroutine[Any, Any, None]) -> None:
-    """Close something for a handler. Closing waits for the handlers, so a handler cannot wait."""
+    """Run a close that a handler has requested in a separate task.
+
+    Closing waits for the handlers, so the handler itself cannot wait for it.
+    """
     task = asyncio.get_running_loop().create_task(close, context=Context())
     _CLOSING.add(task)
     task.add_done_callback(_CLOSING.discard)
 
 
 class Handlers:
-    """One run of a queue. A handler with `times_itself` enforces the time limit on its own."""
+    """Receives a queue's messages and runs the application's handler on them, for one `Queue.run`.
+
+    With `times_itself`, the handler enforces the time limit on its own.
+    """
 
     def __init__(
         self,
@@ -126,12 +132,12 @@ class Handlers:
         check_handler(handler)
         self._queue, self._handler, self._options = queue, handler, options
         self._acknowledge = acknowledge
-        """It may take longer than `ack`, because no handler waits for it."""
+        """The function that acknowledges a message. It may be slower than `ack`, as no handler waits."""
         self._timeout_s = None if times_itself else options.time_limit_s
         self._tracing = tracing
         self._free = options.concurrency
         self._changed = asyncio.Event()
-        """Set when a handler or a task ends, or the run is stopped."""
+        """An event that is set when a handler or a task ends, or the run is stopped."""
         self._tasks: dict[asyncio.Task[None], None] = {}
         self._in_handler: dict[asyncio.Task[Any], None] = {}
         """The tasks whose handler runs now."""
@@ -140,7 +146,7 @@ class Handlers:
         self._is_stopping = self._is_cancelled = False
         self._error: BaseException | None = None
         self._gave_back = asyncio.Event()
-        """Is set when the last poll has ended, so that it cannot lease a returned message again."""
+        """An event that is set once the last poll has ended, and cannot lease a returned message."""
         self.ended = asyncio.Event()
 
     async def run(self, give_back: Callable[[], Coroutine[Any, Any, None]]) -> None:
@@ -174,7 +180,7 @@ class Handlers:
         self._changed.set()
 
     def cancel(self) -> None:
-        """Stop, and cancel the running handlers. Their messages come again when they end."""
+        """Stop, and cancel the running handlers. Their messages are redelivered once they have ended."""
         self.stop()
         if not self._is_cancelled:
             self._is_cancelled = True
@@ -232,7 +238,10 @@ class Handlers:
         return chosen[0] if chosen else None
 
     async def _handle_alone(self, message: Message[Any], others: list[Message[Any]]) -> None:
-        """Handle a message once this worker holds no other lease, which a crash would use up."""
+        """Handle a message once this worker holds no other message.
+
+        If the message crashes the worker, no other message then loses a delivery attempt.
+        """
         keeping = self._start(self._keep_lease(message))
         try:
             if others:

@@ -27,17 +27,16 @@ DEFINITIONS_MAX: Final = 1_000
 
 
 class Jobs:
-    """The sending side of queues. All queues of one `Client` share it, and so share a producer."""
+    """Sends messages to queues. All queues of one `Client` share one instance, and so one producer."""
 
     def __init__(self, settings: dict[str, Any]) -> None:
         self._settings = settings
         self._metadata: ClusterMetadata | None = None
         self._producer: Producer | None = None
         self._definitions: dict[str, tuple[float, pb.QueueDefinition | None]] = {}
-        """Each queue's definition and when it was read. It is None if the user may not describe it.
-        """
+        """When each queue's definition was read, and the definition, or None if it was denied."""
         self._describing: dict[str, asyncio.Task[pb.QueueDefinition | ClientError]] = {}
-        """The calls that read definitions now. Concurrent sends share one."""
+        """The running calls that read a queue's definition. Concurrent sends share one call."""
         self._is_closed = False
 
     async def send(
@@ -52,7 +51,7 @@ class Jobs:
         priority: int | None,
         topic: str | None,
     ) -> str:
-        """Do what `Queue.send` describes."""
+        """Send or schedule a message for a queue, and return its id. See `Queue.send`."""
         value, key = checked_bytes("value", value), checked_bytes("key", key)
         if priority is not None:
             priority = whole_number("priority", priority, 0, PRIORITIES - 1)
@@ -78,7 +77,7 @@ class Jobs:
         return id_
 
     async def close(self) -> None:
-        """End the connections. Every `send` has reported its own outcome."""
+        """Close the producer and the connections. Each `send` reports its own outcome."""
         self._is_closed = True
         if tasks := list(self._describing.values()):
             for task in tasks:
@@ -147,7 +146,11 @@ def _route(
     record: Record,
     priority: int | None,
 ) -> str:
-    """Return the topic. Raises ValueError if the queue would not treat the record as asked."""
+    """Choose the topic through which a record enters a queue.
+
+    Raises ValueError if the topic is ambiguous, the queue lacks the priority, or its filters would
+    drop the record.
+    """
     if definition is None:
         if topic is None:
             raise ValueError(f"the topic of queue {queue!r} is not known; name it with topic=")

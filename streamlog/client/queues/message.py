@@ -17,7 +17,7 @@ Duration = float | timedelta
 Result = TypeVar("Result", covariant=True)
 
 ID_HEADER: Final = "streamlog.message_id"
-"""Holds the id of a message that `Queue.send` has delayed."""
+"""The header that holds the id of a message that `Queue.send` has delayed."""
 
 
 def duration_ms(name: str, duration: Duration | None, most_ms: int = DURATION_MS_MAX) -> int | None:
@@ -184,7 +184,7 @@ class Message(Generic[Result]):
 
 
 def log_fields(message: Message[Any]) -> dict[str, object]:
-    """Return the values by which a log event names a message."""
+    """Return the fields that identify a message in a log event."""
     return {
         "queue": message.queue.name,
         "topic": message.topic,

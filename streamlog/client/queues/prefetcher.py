@@ -29,18 +29,21 @@ from streamlog.v1 import queue_service_pb2 as pb
 
 POLL_MS: Final = 5_000
 BLOCKED_S: Final = 0.01
-"""After this time, taking a prefetched message first lets the event loop run."""
+"""If the event loop has not run for this long, taking a prefetched message first yields to it."""
 TURNS: Final = 4
-"""The iterations of the event loop that a settlement needs until it has left."""
+"""How many iterations of the event loop it takes until a settlement has been sent."""
 UNWANTED_S: Final = 0.5
-"""How long messages are kept that arrive after their caller has stopped waiting."""
+"""How long messages are kept if they arrive after their caller has stopped waiting."""
 WARN_AFTER_S: Final = 3.0
 ANSWER_S: Final = 0.5
-"""A poll younger than this may have its answer on the way, so a shutdown waits for it."""
+"""A shutdown waits for a poll that is younger than this, because its answer may be in transit."""
 
 
 class Prefetcher:
-    """The receiving side of one `Queue`. `release` starts to return messages to the cluster."""
+    """Polls for one `Queue`'s messages, and buffers those that the application has not taken yet.
+
+    `release` is a function that starts to return messages to the cluster.
+    """
 
     def __init__(
         self,
@@ -61,7 +64,7 @@ class Prefetcher:
         self._warn_at_s: float | None = None
         """When to log that polls keep failing. It is None after a successful one."""
         self._loop: asyncio.AbstractEventLoop
-        """It is known from the first `take` on. In Python 3.11, looking it up is a system call."""
+        """The event loop, set by the first `take`. Python 3.11 needs a system call to look it up."""
         self.wanted = 0
         """How many messages the callers of `take` are waiting for."""
         self.is_closed = False
@@ -95,7 +98,7 @@ class Prefetcher:
         return self._prefetched.popleft() if self._loop.time() < until_s else None
 
     async def give_back(self) -> list[Outcome]:
-        """End the poll, and start to release what was leased and not handed out."""
+        """End the poll, and start to release the messages that the application has not taken."""
         if (polling := self._polling) is not None and not polling.done():
             if isinstance(polling, asyncio.Task):
                 left_s = (self._polled_at_s or 0) + ANSWER_S - asyncio.get_running_loop().time()
@@ -166,7 +169,7 @@ class Prefetcher:
         return None
 
     def _warn_if_lasting(self, error: ClientError) -> None:
-        """Log an outage once, if it lasts. It would look like an empty queue."""
+        """Log an outage once if it persists, so that it does not look like an empty queue."""
         if self._warn_at_s is None:
             self._warn_at_s = self._loop.time() + WARN_AFTER_S
         elif self._loop.time() >= self._warn_at_s:
@@ -195,7 +198,7 @@ class Prefetcher:
         polling.set_result(None)
 
     def _hold(self, messages: list[Message[Any]]) -> None:
-        """Keep the messages of one answer, in place of any others, for half of their lease."""
+        """Replace the prefetched messages with those of one response, for half of their lease."""
         self._release_prefetched()
         if messages:
             self._prefetched.extend(messages)
@@ -213,7 +216,7 @@ class Prefetcher:
         self._timer = self._loop.call_at(self._release_at_s, self._time_out, self._release_at_s)
 
     def _time_out(self, set_for_s: float) -> None:
-        """Release the messages for which the timer was set, or set it for later ones."""
+        """Release the prefetched messages if they are due, or restart the timer for newer ones."""
         self._timer = None
         if self._release_at_s <= set_for_s:
             self._release_prefetched()

@@ -346,7 +346,7 @@ class Queue:
         *,
         times_itself: bool = False,
     ) -> None:
-        """Do the work of `run` with checked options. The blocking queue calls this too."""
+        """Implement `run` with validated options. The blocking queue calls this too."""
         self._check_open()
         if self._handlers is not None:
             raise WrongUse("the queue runs a handler already; make another one for a second")

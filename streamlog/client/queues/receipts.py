@@ -35,7 +35,10 @@ class Delivery(NamedTuple):
 
 
 class Receipts:
-    """Makes stateless calls of QueueService, one per method. All methods raise ClientError."""
+    """Receives and settles messages by their receipts, with one stateless QueueService call each.
+
+    All methods raise ClientError.
+    """
 
     def __init__(self, client: ScheduleOperations) -> None:
         self._metadata = client._cluster()  # noqa: SLF001 - this is a part of the client

@@ -44,7 +44,9 @@ ERROR: Final = "streamlog.error"
 REPLIES_MAX: Final = 1_000
 TOPIC_CONFIG: Final = {"retention.ms": "1d", "segment.ms": "1h"}
 QUEUE_SETTINGS: Final = {"dead.letter.topic": "", "lease.ms": "3s"}
-"""The lease is short, so that another server gets a dead server's request while its sender waits.
+"""The settings of a server's queue.
+
+The lease is short, so that another server gets a dead server's request while its sender waits.
 """
 
 
@@ -56,6 +58,8 @@ class _Client(Protocol):
 
 
 class _Waiting:
+    """A request that waits for `count` replies."""
+
     def __init__(self, count: int) -> None:
         self.count = count
         self.replies: dict[bytes, ConsumerRecord] = {}
@@ -64,7 +68,7 @@ class _Waiting:
 
 
 class Requests:
-    """Sends a client's requests, and reads the replies of each topic used until it is closed."""
+    """Sends a client's requests and matches their replies. It reads each reply topic until closed."""
 
     def __init__(self, client: _Client, environment: Environment) -> None:
         self._client, self._environment = client, environment
@@ -125,7 +129,7 @@ class Requests:
         headers: Headers | None,
         timeout: Duration,
     ) -> ConsumerRecord:
-        """Return the first reply. Raises what `gather` raises, and RequestFailed."""
+        """Send a request, and return the first reply. Raises RequestFailed and the errors of `gather`."""
         for reply in await self.gather(topic, value, key, headers, 1, timeout):
             if error := dict(reply.headers).get(ERROR):
                 raise RequestFailed(

@@ -28,22 +28,25 @@ from streamlog.model.settings.queue import (
 from streamlog.v1 import queue_service_pb2 as pb
 
 CLOSE_S: Final = 3.0
-"""How long `close` waits for settlements. Unsettled messages come again after their leases."""
+"""How long `close` waits for settlements. Unsettled messages are redelivered after their leases."""
 _SUCCESSES: Final = (pb.SETTLE_RESULT_OK, GONE_WHEN_REPEATED)
 HANDLED_RESULTS_WAIT_MS: Final = 100
-"""How long the result of a handled message may take. A run that is stopping waits for it."""
+"""How long a node may delay confirming a handler's acknowledgement. A stopping run waits for that."""
 UNAWAITED_RESULTS_WAIT_MS: Final = 1_000
-"""How long the results of `ack_nowait` may wait for a delivery that takes them along."""
+"""How long a node may delay the results of `ack_nowait`, to send them with the next delivery."""
 
 
 Received = Message[Any]
 
 
 class Settlements:
-    """The settling side of one `Queue`. It owns the stream, which the `Prefetcher` also uses."""
+    """Acknowledges, rejects, releases and extends the messages of one `Queue`.
+
+    It owns the `ConsumeStream`, which the `Prefetcher` also uses.
+    """
 
     _loop: asyncio.AbstractEventLoop | None = None
-    """It is set from the first call of `ack_nowait` until the queue is closed."""
+    """The event loop, from the first call of `ack_nowait` until the queue is closed."""
 
     def __init__(self, metadata: ClusterMetadata, start: pb.ConsumeStart) -> None:
         # A reject can be refused, which must not take other settlements with it.
@@ -59,7 +62,7 @@ class Settlements:
         """The number of messages given to `ack_nowait` whose outcome is not known yet."""
 
     def __del__(self) -> None:
-        """Tell the event loop that the queue was never closed, if that has lost anything."""
+        """Report unconfirmed acknowledgements to the event loop if the queue was never closed."""
         loop, self._loop = self._loop, None
         if loop is not None and self._unconfirmed:
             message = (
@@ -198,7 +201,7 @@ class Settlements:
         ]
         if how == pb.DISPOSITION_REJECT:
             self._rejecter.add(pending)
-        elif self.stream.is_open and self._settler.sending is None:  # None overtakes another.
+        elif self.stream.is_open and self._settler.sending is None:  # This keeps their order.
             for each in pending:
                 self.stream.settle(each, results_wait_ms)
         else:

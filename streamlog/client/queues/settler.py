@@ -15,11 +15,11 @@ from streamlog.model.settings.queue import SETTLE_RECEIPTS_MAX
 from streamlog.v1 import queue_service_pb2 as pb
 
 GONE_WHEN_REPEATED: Final = pb.SETTLE_RESULT_UNSPECIFIED
-"""This result replaces GONE if an earlier attempt may have finished the message. No node sends it."""
+"""The client's own result for GONE after a retry, where an earlier attempt may have succeeded."""
 
 
 class Settler:
-    """Sends one queue's settlements, even those that nobody awaits any more."""
+    """Sends one queue's settlements with unary Settle calls, even if nobody awaits them any more."""
 
     def __init__(self, metadata: ClusterMetadata, queue: str) -> None:
         self._metadata, self._queue = metadata, queue

@@ -16,7 +16,7 @@ from streamlog.model.text import counted
 
 _SQS_QUEUE: Final = re.compile(r"sqs\.[A-Za-z0-9_-]+(\.fifo)?")
 _ARN: Final = "arn:aws:sqs:us-east-1:123456789012:"
-"""The gateway ignores the region and the account of an ARN."""
+"""The prefix of a queue's ARN. The gateway ignores the region and the account."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -24,9 +24,9 @@ class SqsDeadLetterQueue:
     """The queue that an SQS queue's RedrivePolicy names."""
 
     name: str
-    """Its name in the cluster, such as "sqs.orders-dead"."""
+    """The queue's name in the cluster, such as "sqs.orders-dead"."""
     messages: int | None
-    """How many messages it holds, from all its sources. None if the user may not describe it."""
+    """The number of its messages from all source queues, or None if the user may not describe it."""
 
     @property
     def summary(self) -> str:
@@ -38,7 +38,7 @@ class SqsDeadLetterQueue:
 
     @property
     def advice(self) -> str:
-        """A sentence that says how to deliver them again."""
+        """A sentence that says how to move the dead letters back to their source queue."""
         arn = _ARN + self.name.removeprefix("sqs.")
         return f"To move them back, call StartMessageMoveTask at the SQS gateway with the SourceArn {arn}."
 

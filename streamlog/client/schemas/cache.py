@@ -37,7 +37,7 @@ SCHEMAS_BYTES_MAX: Final = 32 << 20
 """The total size of the cached schemas' texts, including those that they refer to."""
 REFUSALS_MAX: Final = 10_000
 FRESH_MS: Final = 300_000
-"""How long a schema is used before it is fetched again. An import can give its id to another."""
+"""How long a cached schema is used before it is fetched again. An import can reassign its id."""
 REFRESH_TIMEOUT_MS: Final = 1_000
 """How long a caller waits for the registry if an expired schema could serve instead."""
 STALE_MS: Final = 30_000
@@ -74,7 +74,10 @@ class SchemaCache:
     """
 
     def __init__(self, admin: SchemaOperations, *, expects_schemas: bool = False) -> None:
-        """With `expects_schemas`, ask for every new id even if the registry was empty just now."""
+        """Create an empty cache.
+
+        With `expects_schemas`, every new id is looked up, even if the registry was empty a moment ago.
+        """
         self._admin = admin
         self._metadata = admin._metadata  # noqa: SLF001  # Both are parts of the client.
         self._now_ms = self._metadata.environment.clock.monotonic_ms
@@ -101,7 +104,10 @@ class SchemaCache:
         return isinstance(refusal, SchemaUnknown | SchemaRejected) or bool(self.cached(schema_id))
 
     def known(self, schema_id: int) -> Schema | None:
-        """Return or raise the last outcome of `get`, however old it is. Any thread may call this."""
+        """Return the schema or raise the error that `get` last had for this id, however old it is.
+
+        Return None if the id was never fetched. Any thread may call this.
+        """
         if entry := self._entries.get(schema_id):
             return entry.schema
         if refusal := self._refusal(schema_id, -inf):
@@ -168,6 +174,7 @@ class SchemaCache:
         raise RegistryAbsent(message, reason=unknown.name, code=unknown.info.code)
 
     async def _sources(self, references: Iterable[SchemaReference], found: _Sources) -> _Sources:
+        """Fetch the referenced schemas recursively into `found`, and return `found`."""
         for each in references:
             if (each.subject, each.version) not in found:
                 registered = await self._admin.get_subject_version(

@@ -18,9 +18,9 @@ from streamlog.schemas import InvalidPayload, Schema, split_header
 LOAD_TIMEOUT_MS: Final = 5_000
 """How long `load` waits for one schema."""
 MISSES_MAX: Final = 8
-"""How many ids of one batch may prove useless before `load` gives up on the higher ones."""
+"""After this many failed schema lookups in one batch, `load` skips the batch's higher ids."""
 EARLIER_IDS_MAX: Final = 256
-"""How many ids of earlier batches `decode` still knows."""
+"""How many schema ids of earlier batches are kept for `decode`."""
 _UNKNOWN: Final = "The registry has no schema with the id {}."
 _NOT_LOADED: Final = "The schema was not looked up, because too many other ids were unknown."
 
@@ -36,7 +36,7 @@ class Decoded:
 
 @dataclass(frozen=True, slots=True)
 class Undecoded:
-    """A key or a value that begins like a header, but could not be decoded."""
+    """A key or a value that seems to begin with a schema id, but could not be decoded."""
 
     schema_id: int
     problem: str
@@ -55,9 +55,9 @@ class LenientDecoder:
     def __init__(self, cache: SchemaCache) -> None:
         self._cache = cache
         self._known: dict[int, Schema | str | None] = {}
-        """By id, the schema, a problem, or None if the cluster has no registry."""
+        """Each id's schema, or the problem with it, or None if the cluster has no registry."""
         self._outage: tuple[float, str] = (0, "")
-        """Until when, in the loop's time, nothing is fetched, and the problem that caused it."""
+        """The event loop's time until which no schema is fetched after a failure, and that failure."""
 
     async def load(self, values: Iterable[bytes | None]) -> None:
         """Fetch the schemas that these keys and values name. Failures surface in `decode`."""

@@ -61,7 +61,7 @@ def derive(annotation: Any, schema_type: str) -> str:
 
 
 class _Derivation:
-    """The parts that both formats share. `where` names a field in errors."""
+    """The base class for deriving an Avro schema or a JSON Schema. `where` names a field in errors."""
 
     def __init__(self) -> None:
         self._named: dict[str, type] = {}
@@ -227,7 +227,7 @@ def _branch_of(union: Shape, value: Any) -> Shape | None:
 
 
 def _avro_default(shape: Shape, value: Any) -> Any:
-    """Write a plain value as Avro wants a default: without logical types, and bytes as text."""
+    """Convert a plain value to an Avro default, which has no logical types and has bytes as text."""
     if shape.kind == "union":
         return _avro_default(_branch_of(shape, value) or shape.children[0], value)
     if shape.kind == "list":

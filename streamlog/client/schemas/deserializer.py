@@ -40,7 +40,7 @@ class SchemaDeserializer:
 
     @property
     def _schema_deserializer(self) -> SchemaDeserializer:
-        """The attribute by which a consumer knows that it has to fetch schemas first."""
+        """This object. A consumer looks for this attribute to learn that it must fetch schemas first."""
         return self
 
     async def decode(self, data: bytes | None) -> Any:
@@ -98,7 +98,7 @@ class SchemaDeserializer:
     # These methods are for `consume.schema_wait`.
 
     def _lacks(self, header: bytes) -> bool:
-        """Return whether the schema that a header names must be fetched before the call."""
+        """Return whether the schema that a header names must be fetched before deserializing."""
         return (found := split_header(header)) is not None and not self._cache.is_settled(found[0])
 
     async def _fetch(self, header: bytes) -> None:

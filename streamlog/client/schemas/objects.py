@@ -67,7 +67,7 @@ def plain(value: Any, depth: int = 0) -> Any:
 
 
 class Builder:
-    """Makes objects of a shape from decoded values, which may come from any version of a schema."""
+    """Builds an application's objects from decoded values of any version of a schema."""
 
     def __init__(self, *, is_json: bool, dry_run: bool = False) -> None:
         """Create a builder. `is_json` says that bytes arrive as base64.
@@ -78,7 +78,7 @@ class Builder:
         self._conversions = _JSON_CONVERSIONS if is_json else _CONVERSIONS
 
     def build(self, shape: Shape, value: Any) -> Any:
-        """Return the object. Raises InvalidPayload."""
+        """Build the object that a shape describes from a decoded value. Raises InvalidPayload."""
         if shape.kind == "scalar":
             if type(value) is shape.python:
                 return value
@@ -168,7 +168,7 @@ def _put(arguments: dict[Any, Any], path: tuple[str | int, ...], value: Any) -> 
 
 
 def _construct(shape: Shape, arguments: dict[str, Any], *, validates: bool) -> Any:
-    """Call a record's class. Raises InvalidPayload, which names the field as the schema does."""
+    """Instantiate a record's class. Raises InvalidPayload with the field's name from the schema."""
     kind = shape.python
     try:
         if shape.by_name:

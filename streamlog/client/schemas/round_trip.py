@@ -32,14 +32,17 @@ _STAND_INS: Final[dict[type, tuple[type, ...]]] = {
     int: (float,),
     bytes: (bytearray,),
 }
-"""The other types that may be written for a type. A number is no time, because it has no unit."""
+"""For each type, the other types that may be written in its place.
+
+A number may not stand for a time, because it has no unit.
+"""
 
 
 class RoundTrip:
-    """Checks the payloads of one class. Its methods raise InvalidPayload.
+    """Checks that the payloads written from one class can be read back as that class.
 
-    They see a value in three forms: `written` is the application's object, `data` is its plain
-    value, and `decoded` is the plain value that the payload decodes to.
+    Its methods raise InvalidPayload. They see a value in three forms: `written` is the application's
+    object, `data` is its plain value, and `decoded` is the plain value that the payload decodes to.
     """
 
     def __init__(self, shape: Shape, schema: Schema) -> None:
@@ -91,7 +94,7 @@ class RoundTrip:
                 raise _mistaken(data, read.__name__, type(data).__name__, advice)
 
     def _branch(self, union: Shape, written: Any, decoded: Any) -> Shape:
-        """Return the branch that a reader chooses, unless the value belongs to another."""
+        """Return the union branch that a reader chooses. Raise if the value belongs to another one."""
         if len(branches := _branches(union)) == 1 and decoded is not None:
             return branches[0]
         chosen, read = self._dry_reader.choose(union, decoded)
@@ -161,7 +164,7 @@ def _avro_enforces(shape: Shape, seen: set[Shape]) -> bool:
 
 
 def _is_certain(shape: Shape, data: Any) -> bool:
-    """Return whether a plain value has the annotated types, and leaves a reader no choice."""
+    """Return whether a plain value has exactly the annotated types, and so can be read only one way."""
     kind = type(data)
     if shape.kind == "scalar":
         # In UTC, a time in the first or the last year may be out of Python's range.
@@ -188,7 +191,10 @@ def _names_branch(data: Any, decoded: Any) -> bool:
 
 
 def _items(written: Any, data: Any) -> Iterator[tuple[Any, Any]]:
-    """Pair each key or index of `data` with its written item. A model may have replaced those."""
+    """Pair each key or index of `data` with its item in `written`.
+
+    If a Pydantic model has replaced the items, those of `data` are used instead.
+    """
     if isinstance(written, Mapping):
         written = list(written.values())
     elif isinstance(written, set | frozenset):

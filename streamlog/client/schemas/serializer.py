@@ -121,7 +121,7 @@ async def make_serializer(
     version: int | str | None = None,
     message: str | None = None,
 ) -> SchemaSerializer:
-    """Do what `Client.serializer` describes."""
+    """Register or look up a schema, and return its serializer. See `Client.serializer`."""
     check_text(subject=subject, message=message or "", schema_type=schema_type or "")
     if not isinstance(register, bool):
         raise TypeError(f"register is {register!r:.100}; give True or False")
@@ -185,7 +185,10 @@ async def _version_of(
 async def _definition_of(
     file: Any, admin: SchemaOperations, register: bool, versions: dict[str, int]
 ) -> SchemaDefinition:
-    """Describe a .proto file. Each file that it imports has a subject that is named by its path."""
+    """Build the schema definition of a .proto file, registering or looking up its imports.
+
+    Each imported file has a subject that is named by its path.
+    """
     from streamlog.schemas.protobuf.imports import CONFLUENT_FILES, google_file
 
     references = []

@@ -28,12 +28,12 @@ _PYDANTIC_SCALARS: Final = {
 }
 _LISTS: Final = {list: list, abc.Sequence: list, set: set, frozenset: frozenset, tuple: tuple}
 _EMPTY_FACTORIES: Final = (list, dict, set, frozenset, tuple)
-"""The factories whose result is a schema's default. Any other may return a new value each time."""
+"""The default factories whose result can be a schema's default. Others may give a new value each time."""
 
 
 @dataclass(eq=False, slots=True, repr=False)
 class Shape:
-    """One type. The shape of a recursive class contains itself."""
+    """The structure of one Python type. The shape of a recursive class contains itself."""
 
     kind: Kind
     python: Any
@@ -62,14 +62,14 @@ class Shape:
 
 @dataclass(frozen=True, slots=True)
 class Field:
-    """One field of a class."""
+    """One field of a dataclass or a Pydantic model."""
 
     name: str
     """The name in the schema."""
     argument: tuple[str | int, ...]
-    """The path at which the class takes the value. Only an `AliasPath` has several steps."""
+    """The path of the field in the constructor's input. Only an `AliasPath` has several steps."""
     attribute: str
-    """The name under which an object has the value."""
+    """The name of the attribute that holds the field's value in an object."""
     shape: Shape
     default: Any
     """The default if it is a constant, and otherwise MISSING."""
@@ -185,7 +185,10 @@ def _argument(name: str, info: Any, config: abc.Mapping[str, Any]) -> tuple[str 
 
 
 def _needs_names(record: Shape) -> bool:
-    """Return whether a model's aliases overlap, and it can ignore them, as from Pydantic 2.11."""
+    """Return whether a model must be validated by field name, because its aliases overlap.
+
+    That is possible from Pydantic 2.11 on.
+    """
     pairs = permutations((each.argument for each in record.fields), 2)
     return (
         is_model(record.python)

@@ -47,7 +47,7 @@ class Entry:
 
 
 class Contents:
-    """Applies records to a dict, and reports the changes to the watches."""
+    """A table's keys and values in memory. It applies records, and reports changes to the watches."""
 
     def __init__(
         self, max_bytes: int, of_key: Deserializer | None, of_value: Deserializer | None
@@ -61,7 +61,7 @@ class Contents:
         self.ignored_records = 0
         self.generation = 0
         self._key_error = ""
-        """What the key deserializer raised first, or "" if it has not refused a key."""
+        """The first error of the key deserializer, or "" if it has not refused a key."""
         self._has_decoded_key = False
 
     def apply(self, records: Sequence[ConsumerRecord], partitions: int) -> None:
@@ -99,7 +99,7 @@ class Contents:
                 self._report(key, ABSENT if old is None else old.value, value)
 
     def mark(self, records: Sequence[ConsumerRecord], partitions: int) -> None:
-        """Move the entries whose records these are to the current generation."""
+        """Move each entry whose record is among these records to the current generation."""
         del partitions
         for record in records:
             entry = self.entries.get(self._key(record))
@@ -172,7 +172,7 @@ class Contents:
         return key
 
     def check_key_deserializer(self, topic: str) -> None:
-        """Raise WrongUse if the deserializer has refused every key, since it is then the wrong one."""
+        """Raise WrongUse if the key deserializer has refused every key, and so is the wrong one."""
         if self._key_error and not self._has_decoded_key:
             raise WrongUse(
                 f"the key_deserializer refused every key of topic {topic} ({self._key_error}); it"

@@ -46,7 +46,7 @@ class Bounds:
     """The start and the exclusive end of each partition, by its number."""
 
     asked_ms: float
-    """A time before the lookup. Every record that was acknowledged by then is below its end."""
+    """A time just before the lookup. Every record acknowledged by then is below its partition's end."""
     starts: dict[int, int]
     ends: dict[int, int]
     erasures: dict[int, int]
@@ -54,7 +54,7 @@ class Bounds:
 
 
 def is_temporary(error: ClientError) -> bool:
-    """Return whether a table outlasts this error. Permissions and credentials can come back."""
+    """Return whether a table keeps retrying after this error. Permissions and logins can be restored."""
     return error.retriable or is_denial(error)
 
 
@@ -71,7 +71,7 @@ class TopicReader(Consumer):
         topic_id: int | None = None,
         **settings: Any,
     ) -> None:
-        """`on_error` is called when `reach_end` has an error to raise."""
+        """Prepare to read a topic. `on_error` is called when `reach_end` has an error to raise."""
         super().__init__(below_start="earliest", **settings)
         self._source.as_stored = True  # The deserializers only say which schemas to wait for.
         # The leader of an added partition may not know it yet. `_describe` notices a deletion.
@@ -89,7 +89,7 @@ class TopicReader(Consumer):
         self.gaps = 0
         """The number of times that the reader has stepped over offsets without a record."""
         self.erasures: dict[int, int] = {}
-        """For each partition, the newest erasure whose records the receiver is known not to have."""
+        """For each partition, the newest erasure whose records the table is known not to contain."""
         self.tombstone_ms = math.inf
         """The topic's `delete.retention.ms` at the last lookup."""
 
@@ -100,7 +100,7 @@ class TopicReader(Consumer):
         self._tasks.start(self._follow())
 
     async def stop(self) -> None:
-        """Stop reading, and disconnect. If the call is cancelled, another one awaits the rest."""
+        """Stop reading, and disconnect. If this call is cancelled, a later call awaits the same stop."""
         self._stopping = self._stopping or asyncio.ensure_future(self._stop())
         await asyncio.shield(self._stopping)
 
@@ -174,7 +174,7 @@ class TopicReader(Consumer):
         if error is not None:
             raise error
 
-    # Looking up.
+    # Offset lookups.
 
     async def _look_up(self) -> Bounds:
         """Return the topic's bounds. A node that lags may not know a new topic or partition yet."""

@@ -124,7 +124,7 @@ class Table(Mapping[Any, Any]):
         self._of_key = key_deserializer
         self._contents = Contents(max_bytes, key_deserializer, value_deserializer)
         self._wanted = asyncio.Event()
-        """This is set when the next check should not wait for its time."""
+        """An event that is set to start the next check at once."""
         self._new_reader = partial(
             TopicReader,
             topic,
@@ -144,17 +144,17 @@ class Table(Mapping[Any, Any]):
         self._tasks = Tasks(lambda error: self._end(defect("table", error)))
         self._started = False
         self._checked = asyncio.Event()
-        """This is set, and replaced, whenever a check ends."""
+        """An event that is set, and replaced, whenever a check ends."""
         self._checks_begun = self._last_good_check = 0
         self._complete_ms = -math.inf
         self._gaps = 0
-        """The reader's gaps that are known to hide no tombstone of a key in the table."""
+        """The number of the reader's offset gaps that are known to hide no tombstone of a table key."""
         self._tombstone_ms = math.inf
         """The topic's `delete.retention.ms` at the last good check."""
         self._starts: dict[int, int] = {}
         self._last_error: ClientError | None = None
         self._failure: ClientError | None = None
-        """Why the table has ended for good."""
+        """The error that has permanently ended the table, or None."""
 
     async def __aenter__(self) -> Self:
         try:
@@ -374,7 +374,10 @@ class Table(Mapping[Any, Any]):
         )
 
     async def _check(self, since_ms: float) -> None:
-        """Make the contents complete. The tombstones that they need were all there at `since_ms`."""
+        """Catch up with the topic, and remove the keys whose records have left it.
+
+        `since_ms` is a time at which the topic still had every tombstone that the table had not read.
+        """
         reader, contents = self._reader, self._contents
         bounds, gaps = await self._reach_end(), reader.gaps
         erasures = {n: at for n, at in bounds.erasures.items() if at > reader.erasures[n]}
@@ -401,10 +404,10 @@ class Table(Mapping[Any, Any]):
         return min(self._tombstone_ms, self._reader.tombstone_ms) * TRUSTED_SHARE
 
     async def _reach_end(self) -> Bounds:
-        """Reach an end without stepping over a gap on the way.
+        """Read to the topic's end, and repeat until one pass has crossed no gap in the offsets.
 
-        The cleaner may have made the gap for a newer record of the same key, which is beyond that
-        end. The table would then have neither of the two.
+        The cleaner may have made a gap for a newer record of the same key, which is beyond that end.
+        The table would then have neither of the two records.
         """
         while True:
             gaps = self._reader.gaps

@@ -44,10 +44,11 @@ from streamlog.model.errors import Reason
 POLL_MS: Final = 200
 """How long an idle pipeline takes to notice `stop`."""
 BATCH_MS: Final = 1_000
-"""Batches shrink to about this much work, so that a slow function misses no deadline of its group."""
+"""The target processing time of a batch, so that a slow function misses no consumer group deadline."""
 GROWTH: Final = 10
+"""The largest factor by which a batch may grow over the previous one."""
 TURN_MS: Final = 20
-"""A function that never awaits anything lets heartbeats through this often."""
+"""How often a function that never awaits yields to the event loop, so that heartbeats are sent."""
 RETRY_MS_FIRST: Final = 50.0
 RETRY_MS_MAX: Final = 5_000.0
 SKIPPING: Final = (
@@ -64,7 +65,7 @@ _BAD_RECORD: Final = frozenset(
         Reason.SCHEMA_VIOLATION,
     )
 )
-"""The refusals that a single result can cause."""
+"""The error reasons that a single invalid output record can cause."""
 
 Transform = Callable[[Results], Awaitable[Exception | None]]
 """Applies the function to a batch's inputs until one fails, and returns that one's exception."""
@@ -198,7 +199,7 @@ class Pipeline:
     async def _process(
         self, consumer: Consumer, producer: Producer, transform: Transform
     ) -> ClientError | None:
-        """Process batches until `stop`, or until a failure that another attempt may not have."""
+        """Process batches until `stop` is called, or return a temporary error after which to restart."""
         while not self._stopping.is_set():
             try:
                 arrived = await consumer.getmany(
@@ -242,7 +243,10 @@ class Pipeline:
     async def _commit(
         self, consumer: Consumer, producer: Producer, results: Results, part: range
     ) -> None:
-        """Commit a part of a batch. If a result is refused, commit the inputs before it, and raise."""
+        """Commit the results and the offsets of the inputs in `part`.
+
+        If a result is refused, commit the inputs before it, and raise.
+        """
         if not part:
             return
         try:
@@ -316,7 +320,7 @@ class Pipeline:
 
 
 def _if_passing(error: ClientError) -> ClientError:
-    """Return an error after which the pipeline continues, and raise any other."""
+    """Return the error if the pipeline can restart after it, and raise it otherwise."""
     if error.retriable or isinstance(error, TransactionOutcomeUnknown):
         return error
     raise error

@@ -21,7 +21,7 @@ Serializer = Callable[[Any], bytes] | None
 
 
 class Results:
-    """The results of a batch, which are added in the order of its inputs."""
+    """The output records of a pipeline's function for one batch, in the order of the input records."""
 
     def __init__(self, inputs: list[ConsumerRecord], keys: Serializer, values: Serializer) -> None:
         self.inputs, self._keys, self._values = inputs, keys, values
@@ -64,7 +64,7 @@ class Results:
             self._outputs.append((key, value, timestamp_ms, copied))
 
     def outputs(self, part: range) -> list[Sendable]:
-        """Return the records for the target that the inputs with these indexes have led to."""
+        """Return the output records of the inputs whose indexes are in `part`."""
         return self._outputs[self._starts[part.start] : self._starts[part.stop]]
 
     def offsets(self, part: range) -> dict[tuple[str, int], int] | None:
@@ -76,7 +76,7 @@ class Results:
 
 
 class TracedResults(Results):
-    """Results that continue the trace of their input."""
+    """Pipeline results whose output records continue the trace of their input record."""
 
     def __init__(
         self,

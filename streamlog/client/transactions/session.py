@@ -65,7 +65,7 @@ class Writer(Protocol):
 
 @dataclass(slots=True, eq=False)
 class Ending:
-    """What is known about the end of one transaction."""
+    """The outcome of one transaction, as far as the client knows it."""
 
     outcome: Outcome = "open"
     is_doubtful: bool = False
@@ -88,9 +88,9 @@ class Session:
         self.group_calls, self._calls = CoordinatorCalls(metadata), TransactionCalls(metadata)
         self._turn, self._turns_taken = asyncio.Lock(), 0
         self._turn_s = (timeout_ms + metadata.policy.total_timeout_ms) / 1_000
-        """The time after which a transaction that still has the turn is taken to be stuck."""
+        """How long a transaction may block the next one before it is considered stuck."""
         self.owner: object = None
-        """The task or the thread whose transaction has the turn."""
+        """The task or the thread whose transaction is running."""
         self.epoch = pb.TransactionEpoch()
         self._now_ms, self._used_ms = metadata.environment.clock.monotonic_ms, 0.0
         """The clock, and the time at which the coordinator returned `epoch`."""
@@ -106,7 +106,7 @@ class Session:
         self._tasks = Tasks(self._on_defect)
 
     async def take_turn(self, owner: object) -> None:
-        """Wait for the transactions before this one. Raises WrongUse if one of them is stuck."""
+        """Wait until the earlier transactions have ended. Raises WrongUse if one of them is stuck."""
         while True:
             turns_taken = self._turns_taken
             with suppress(TimeoutError):
@@ -126,7 +126,7 @@ class Session:
         self._turn.release()
 
     async def begin(self) -> Writer:
-        """Return the writer for a new transaction. The caller must have the turn. Raises ClientError."""
+        """Begin a transaction, and return its writer. Call `take_turn` first. Raises ClientError."""
         is_idle = self._init is None and self._ending is None
         if is_idle and self._now_ms() - self._used_ms >= RENEW_AFTER_MS:
             self._init = self._init_request(self.epoch)
@@ -144,7 +144,7 @@ class Session:
         self._ending = ending
 
     def wrote_nothing(self) -> None:
-        """Take `writes` back, because the coordinator refuses to commit an empty transaction."""
+        """Note that the transaction is empty after all, as the coordinator would refuse its commit."""
         self._ending = None
 
     def end(self, ending: Ending, *, commit: bool) -> None:
@@ -157,7 +157,7 @@ class Session:
             ending.outcome = "committed" if commit and self.fatal is None else "aborted"
 
     def settle(self) -> None:
-        """Make the calls that are due in the background, unless that is happening already."""
+        """Start the pending commit, abort or initialization in the background, unless it is running."""
         is_due = self._init or (self._ending is not None and self._ending.outcome != "open")
         if is_due and self._idle.is_set() and self.fatal is None:
             self._idle.clear()
@@ -165,12 +165,15 @@ class Session:
             self._tasks.start(self._settle())
 
     async def settled(self) -> None:
-        """Wait for one attempt at the calls that are due. It lasts up to the total timeout."""
+        """Start the pending calls to the coordinator, and wait for that one attempt to end.
+
+        The attempt lasts up to the total timeout.
+        """
         self.settle()
         await self._idle.wait()
 
     async def settled_briefly(self) -> None:
-        """Give the running calls a few seconds."""
+        """Wait up to ABORT_WAIT_S for the running calls to the coordinator."""
         with suppress(TimeoutError):
             async with asyncio.timeout(ABORT_WAIT_S):
                 await self._idle.wait()
@@ -205,7 +208,7 @@ class Session:
             self._idle.set()
 
     async def _commit(self, ending: Ending) -> None:
-        """Commit. If the coordinator refuses, the epoch is left for `_abort` to end."""
+        """Commit the transaction. If the coordinator refuses, `_abort` must still end the epoch."""
 
         def note(error: ClientError) -> None:
             ending.is_doubtful = ending.is_doubtful or error.indefinite

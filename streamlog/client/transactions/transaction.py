@@ -43,7 +43,7 @@ _PASSING: Final = frozenset(
         Reason.UNKNOWN_MEMBER,
     )
 )
-"""Failures that end one transaction, but need not affect the next."""
+"""The error reasons that abort one transaction, but need not affect the next."""
 
 
 @runtime_checkable
@@ -74,7 +74,7 @@ class Transaction:
         self._session, self._home = session, home
         self._ending = Ending()
         self._writer: Writer | None = None
-        """It is set while the transaction accepts calls."""
+        """The producer that sends the records. It is set only while the transaction accepts calls."""
         self._is_used = self._has_turn = False
         self._is_empty = True
         self._failure: BaseException | None = None
@@ -95,7 +95,7 @@ class Transaction:
         return self
 
     async def _enter(self, owner: object) -> None:
-        """Wait for the producer's turn. `owner` identifies the calling task or thread."""
+        """Wait for earlier transactions, and begin. `owner` identifies the calling task or thread."""
         self._home.check()
         session = self._session
         if self._is_used:
@@ -145,7 +145,7 @@ class Transaction:
             self._note_offsets()
 
     def _leave(self) -> None:
-        """Abort unless the commit has begun, and pass the turn on. A second call does nothing."""
+        """Abort unless the commit has begun, and let the next transaction start. Repeats do nothing."""
         self._writer = None
         if self.outcome == "open":
             self._session.end(self._ending, commit=False)
@@ -187,7 +187,7 @@ class Transaction:
         return error
 
     def _fail(self, error: BaseException) -> None:
-        """Prevent the commit, unless the block has ended."""
+        """Record an error that prevents the commit, unless the transaction has already ended."""
         if self._failure is None and self.outcome == "open":
             self._failure = error
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
-from typing import Generic, TypeVar
+from typing import Generic, NamedTuple, TypeVar
 
 from replication.errors import ReplicationError
 from streamlog.coordinators.coordinators import Coordinators, CoordinatorT
@@ -26,6 +26,14 @@ class Coordination(Generic[CoordinatorT]):
     partition: Partition
 
 
+class KeyLocation(NamedTuple):
+    """The partition of an internal topic that a key belongs to."""
+
+    topic_id: int
+    partition: int
+    raft_group_id: int
+
+
 class CoordinatorRouting(ByListener, Generic[CoordinatorT]):
     """Routes calls by key to this node's coordinators of one internal topic."""
 
@@ -40,7 +48,7 @@ class CoordinatorRouting(ByListener, Generic[CoordinatorT]):
         self._coordinators, self._partitions = coordinators, partitions
         self._kind, self._check_key = kind, check_key
 
-    async def locate(self, key: str) -> tuple[int, int, int]:
+    async def locate(self, key: str) -> KeyLocation:
         """Return the topic id, partition number and Raft group id that the key belongs to.
 
         Creates the topic if necessary. Raises StreamlogError for an invalid key, or with a
@@ -52,7 +60,7 @@ class CoordinatorRouting(ByListener, Generic[CoordinatorT]):
             raise to_streamlog_error(error) from error
         topic = await self._coordinators.topic.ensured()
         number = partition_of(key, len(topic.partitions))
-        return topic.topic_id, number, topic.partitions[number].group_id
+        return KeyLocation(topic.topic_id, number, topic.partitions[number].group_id)
 
     async def of(self, key: str) -> Coordination[CoordinatorT]:
         """Return the key's coordinator, which must be on this node.

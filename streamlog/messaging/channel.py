@@ -225,7 +225,7 @@ class Channel:
         if queue.queue_id:
             guard.check("take from", QUEUE, queue.name)
             if guard.user and queue.name.startswith(names.OWN_PREFIX):  # It has no ACL to revoke.
-                for to in self._core.mirror.topology.bindings_to(*queue[:2]):
+                for to in self._core.mirror.topology.bindings_to(queue.vhost, queue.name):
                     guard.check("take from", *source_of(to.source, to.key))
         elif not queue.node:
             guard.check("take from", NATIVE_QUEUE, queue.name.removeprefix(names.NATIVE_PREFIX))
@@ -331,7 +331,8 @@ class Channel:
         """Close the channel if its oldest delivery has not been settled in time."""
         self._unflushed = {link: None for link in self._unflushed if link.has_unconfirmed}
         with suppress(StopIteration):
-            if (oldest := next(iter(self.unsettled.values()))[1]).due_ms < now_ms:
+            _, oldest = next(iter(self.unsettled.values()))
+            if oldest.due_ms < now_ms:
                 why = f"delivery acknowledgement timed out for queue {oldest.link.queue.name!r}"
                 hint = "acknowledge sooner, or raise the argument x-consumer-timeout"
                 self.fail(StreamlogError(Reason.INVALID_REQUEST, f"{why}; {hint}"))

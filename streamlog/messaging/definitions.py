@@ -106,7 +106,7 @@ class Definitions:
     ) -> bool:
         """Create an exchange unless an equivalent one exists, and return whether it is new."""
         text, uses = arguments_text(arguments), [("declare", EXCHANGE, name)]
-        if (alternate := exchange_options(type_, text)[1]) is not None:
+        if (alternate := exchange_options(type_, text).alternate_exchange) is not None:
             uses += [("take from", EXCHANGE, name), _feeding(EXCHANGE, alternate)]
         await self._begin(*uses)
         if not name or name not in names.BUILT_IN:
@@ -156,28 +156,30 @@ class Definitions:
             why = "must be durable and have a name, and cannot be exclusive or auto-delete"
             raise StreamlogError(Reason.INVALID_REQUEST, f"the quorum queue {given!r} {why}")
         queue = Queue(self.vhost, name, 0, durable and not exclusive, auto_delete, text)
-        queue = queue._replace(session=self.id * exclusive, owner=guard.user)
+        queue = queue._replace(session=self.id if exclusive else 0, owner=guard.user)
         if exclusive or (auto_delete and not durable):
             queue = queue._replace(node=mirror.caller.node, member=mirror.caller.member)
-        if given and queue[:2] not in topology.queues:
+        if given and queue.key not in topology.queues:
             _check_not_reserved(QUEUE, name)
-        return await self.create_queue(queue._replace(owner_roles=guard.roles * bool(uses)), uses)
+        if uses:
+            queue = queue._replace(owner_roles=guard.roles)
+        return await self.create_queue(queue, uses)
 
     async def create_queue(self, queue: Queue, uses: Sequence[_Use] = ()) -> QueueCounts:
         """Create a queue whose name and permissions have been checked. Adapters do not call this."""
         mirror = self.core.mirror
-        if queue[:2] not in mirror.topology.queues:
+        if queue.key not in mirror.topology.queues:
             check_new_queue(queue.arguments, is_transient=bool(queue.node))
 
         async def attempt() -> QueueCounts:
-            if (known := mirror.topology.queues.get(queue[:2])) is None and not queue.node:
+            if (known := mirror.topology.queues.get(queue.key)) is None and not queue.node:
                 self.core.storage.check_unused(queue)
             elif known and known.session not in (0, self.id):
                 await self._count(known)  # If its node is dead, this waits for its removal.
             new = queue._replace(queue_id=self.core.random.getrandbits(63) + 1)
             is_new = await self._change(catalog.ACTION_DECLARE, new)
-            if (known := mirror.topology.queues.get(queue[:2])) is None:
-                raise unknown_queue(*queue[:2])
+            if (known := mirror.topology.queues.get(queue.key)) is None:
+                raise unknown_queue(queue.vhost, queue.name)
             await self._adopt(known, uses)
             try:
                 return await self._count(known)
@@ -235,7 +237,7 @@ class Definitions:
             if error.reason is not Reason.UNKNOWN_QUEUE:
                 raise
             await mirror.execute(catalog.ACTION_UNSPECIFIED)  # This node's copy may be behind.
-        if (known := mirror.topology.queues.get(queue[:2])) and known.queue_id == queue.queue_id:
+        if (known := mirror.topology.queues.get(queue.key)) and known.queue_id == queue.queue_id:
             raise unavailable(f"queue {queue.name!r} moved to another node during its deletion")
         return sealed.messages
 
@@ -316,7 +318,8 @@ class Definitions:
             elif of == QUEUE and (self.vhost, name) in topology.queues:
                 self._usable(topology, name)
         if origin == EXCHANGE:
-            text, roles = arguments_text(arguments), guard.roles * (kind == TOPIC)
+            text = arguments_text(arguments)
+            roles = guard.roles if kind == TOPIC else ()
             return Binding(
                 self.vhost, source, kind, destination, key, text, guard.user, roles
             ), uses

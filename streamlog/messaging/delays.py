@@ -25,8 +25,9 @@ from streamlog.v1.record_pb2 import Record
 
 ONLY_HEADER: Final = "streamlog.retry_for"
 """It names the one destination that still lacks a message, as KIND:NAME."""
-PAUSES_MS: Final = (1_000, 300_000)
-"""The first and the longest pause. Each pause is twice the one before."""
+FIRST_PAUSE_MS: Final = 1_000
+PAUSE_MS_MAX: Final = 300_000
+"""The first and the longest pause before a retry. Each pause is twice the one before."""
 
 
 class _Due(NamedTuple):
@@ -41,11 +42,11 @@ class _Due(NamedTuple):
         waited_ms = message.properties.pop("delay_ms", 0)
         message.properties.pop("retain", None)
         only = (message.headers or {}).pop(ONLY_HEADER, None)
-        pause_ms = min(max(2 * waited_ms if only else 0, PAUSES_MS[0]), PAUSES_MS[1])
+        pause_ms = min(max(2 * waited_ms if only else 0, FIRST_PAUSE_MS), PAUSE_MS_MAX)
         return cls(message, record.value, pause_ms), only
 
     def delayed_for(self, to: Binding) -> bytes:
-        headers = {**(self.message.headers or {}), ONLY_HEADER: ":".join(to[2:4])}
+        headers = {**(self.message.headers or {}), ONLY_HEADER: to.destination_label}
         properties = {**self.message.properties, "delay_ms": self.pause_ms}
         return replace(self.message, properties=properties, headers=headers).record(self.body)
 
@@ -70,10 +71,10 @@ async def send_due(
 
     for due, only in map(_Due.of, records):
         for to in route(topology, queue.vhost, due.message, due.message.exchange):
-            if only in (None, ":".join(to[2:4])):
+            if only in (None, to.destination_label):
                 try:
                     _check(view, topology, queue, due.message, to)
-                    parcels.setdefault(Binding(to.vhost, "", *to[2:4]), []).append(due)
+                    parcels.setdefault(to.destination_only(), []).append(due)
                 except StreamlogError as error:
                     destinations.refused(to, 1, error)
                     retry(due, to, error)
@@ -95,7 +96,9 @@ def _check(
     if (start := message.exchange) == TOPIC_EXCHANGE:
         for key in keys_of(message):
             check_owner(view, queue, "send to", KEY, key)
+    elif start:
+        check_owner(view, queue, "send to", EXCHANGE, start)
     else:
-        check_owner(view, queue, "send to", *((EXCHANGE, start) if start else to[2:4]))
+        check_owner(view, queue, "send to", to.kind, to.destination)
     check_owner_route(view, topology, queue, message, start)
     check_destination(view, to)

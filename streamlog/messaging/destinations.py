@@ -102,8 +102,8 @@ class Destinations:
 
     def link(self, queue: Queue) -> Link:
         """Return the link to a queue. Use it before the next `await`, or it may be discarded."""
-        if (link := self._links.get(queue[:3])) is None or link.failure:
-            link = self._links[queue[:3]] = Link(queue, self._node)
+        if (link := self._links.get(queue.identity)) is None or link.failure:
+            link = self._links[queue.identity] = Link(queue, self._node)
         return link
 
     def put(
@@ -192,7 +192,8 @@ class Destinations:
 
     async def _connect(self, queue: Queue) -> tuple[Wire, int]:
         if queue.queue_id:
-            exists = self._mirror.topology.queues.get(queue[:2], ())[:3] == queue[:3]
+            known = self._mirror.topology.queues.get(queue.key)
+            exists = known is not None and known.queue_id == queue.queue_id
         else:
             is_native = queue.name.startswith(names.NATIVE_PREFIX)
             exists = is_native or queue.node in self._raft.live_nodes()
@@ -206,6 +207,8 @@ class Destinations:
         return self._wires.to(node_id), self._mirror.caller.member
 
     def _follow(self, old: Entry | None, new: Entry | None) -> None:
-        is_deleted = isinstance(old, Queue) and (new or ())[:3] != old[:3]
-        if is_deleted and isinstance(old, Queue) and (link := self._links.pop(old[:3], None)):
+        if not isinstance(old, Queue):
+            return
+        still_exists = isinstance(new, Queue) and new.identity == old.identity
+        if not still_exists and (link := self._links.pop(old.identity, None)):
             link.end(unknown_queue(old.vhost, old.name))

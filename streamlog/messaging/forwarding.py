@@ -100,7 +100,7 @@ class Forwarder:
                         )
 
         if has_delays:
-            current, due = topology.queues.get(queue[:2], queue), [each for each, _ in letters]
+            current, due = topology.queues.get(queue.key, queue), [each for each, _ in letters]
             again = await send_due(
                 self._view,
                 topology,
@@ -152,7 +152,7 @@ class Forwarder:
         self, queue: Queue, letters: Sequence[tuple[Record, str]]
     ) -> dict[Binding, list[bytes]]:
         topology, options = self._mirror.topology, queue_options(queue.arguments)
-        queue = topology.queues.get(queue[:2], queue)  # It may have another owner by now.
+        queue = topology.queues.get(queue.key, queue)  # It may have another owner by now.
         start = queue.forward_to or options.dead_letter_exchange or ""
         if queue.source_topic:
             check_owner(self._view, queue, "take from", TOPIC, queue.source_topic)
@@ -187,12 +187,13 @@ class Forwarder:
             for to in route(topology, queue.vhost, message, start):
                 if to.destination not in avoided.get(to.kind, ()):
                     checked[to] = None
-                    parcels.setdefault(Binding(to.vhost, "", *to[2:4]), []).append(data)
+                    parcels.setdefault(to.destination_only(), []).append(data)
         for to in checked:
             if to.kind == TOPIC:
                 check_topic(to.destination)
             if to.kind == TOPIC or not to.source:
-                check_owner(self._view, to if to.source else queue, "send to", *to[2:4])
+                owned: Queue | Binding = to if to.source else queue
+                check_owner(self._view, owned, "send to", to.kind, to.destination)
         return parcels
 
     def _review_key(self, queue: Queue, key: str) -> None:

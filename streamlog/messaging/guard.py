@@ -232,7 +232,7 @@ class Guard:
         """Count a change, and write it to the audit log under a method such as DeclareQueue."""
         self.charge(Usage.CHANGE, 1)
         fields = {k: v for k, v in entry._asdict().items() if v and k not in _INTERNAL_FIELDS}
-        self.audit(f"{verb}{KINDS[type(entry)][0].title()}", fields, outcome)
+        self.audit(f"{verb}{KINDS[type(entry)].name.title()}", fields, outcome)
 
     def audit(self, method: str, fields: Mapping[str, object], outcome: str) -> None:
         """Write a change to the audit log, under a method of the caller's protocol."""

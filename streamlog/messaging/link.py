@@ -14,7 +14,7 @@ from functools import partial
 from typing import Any, Final, Literal, NamedTuple, Protocol
 
 from streamlog.cluster.view import ClusterView
-from streamlog.messaging.outlets import Epochs, Outlet, Refusals, Sending, Stamp
+from streamlog.messaging.outlets import BatchStamp, Epochs, Outlet, Refusals, Sending
 from streamlog.messaging.v1 import links_pb2 as pb
 from streamlog.messaging.waiting import OPERATION_S, Changes, is_temporary, retrying
 from streamlog.messaging.wires import Wire
@@ -137,7 +137,7 @@ class Link(Outlet[bytes]):
         """Whether the host can tell how much of a repeated batch it has stored before."""
         return self.options.overflow == "drop-head" or self._node.view.has_version(COUNTED_REPEATS)
 
-    async def store_once(self, records: list[bytes], stamp: Stamp) -> Refusals:
+    async def store_once(self, records: list[bytes], stamp: BatchStamp | None) -> Refusals:
         if not self._keeps_epoch:
             return await super().store_once(records, stamp)
         self._callers += 1
@@ -148,10 +148,11 @@ class Link(Outlet[bytes]):
         finally:
             self._callers -= 1
 
-    async def _store(self, records: list[bytes], stamp: Stamp = (0, 0)) -> Refusals:
+    async def _store(self, records: list[bytes], stamp: BatchStamp | None = None) -> Refusals:
         request = pb.CarryRequest(publish={"records": records})
         batch = request.publish
-        batch.producer_id, batch.epoch = stamp[:2]
+        if stamp is not None:
+            batch.producer_id, batch.epoch = stamp.producer_id, stamp.epoch
         if (may_refuse := self.options.overflow != "drop-head") and not batch.epoch:
             batch.joined.extend(self._joined)
 

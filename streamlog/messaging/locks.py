@@ -108,7 +108,7 @@ class Locks:
         return committed
 
     def _require_dead_letter_queue(self, link: Link) -> None:
-        vhost, name = link.queue[:2]
+        vhost, name = link.queue.key
         exists = (vhost, dead_letter_queue(name)) in self._core.mirror.topology.queues
         if not (exists and has_own_dead_letters(name, link.options)):
             why = f"the message cannot be dead-lettered, because {name!r} has no dead-letter queue"

@@ -47,10 +47,19 @@ STARTS_PER_TURN: Final = 64
 
 Refusals = Mapping[int, StreamlogError]
 """The reason for each record that was not stored, by its index."""
-Stamp = tuple[int, ...]
-"""A producer id, an epoch and a topic's partition count, which together fix where a batch goes."""
 SizedT = TypeVar("SizedT", bound=Sized)
 _PASSING: Final = (Reason.UNKNOWN_TOPIC, Reason.RESTORE_IN_PROGRESS, Reason.SCHEDULE_FULL)
+
+
+class BatchStamp(NamedTuple):
+    """The values that identify a batch and fix its partitions, so that it can be repeated exactly.
+
+    A hub stores them as a list in this order (`ForwardRow.stamp`).
+    """
+
+    producer_id: int
+    epoch: int
+    partition_count: int
 
 
 def may_pass(refusal: StreamlogError) -> bool:
@@ -155,7 +164,7 @@ class Outlet(ABC, Generic[SizedT]):
             self._is_sending = True
             self._starter.start(self._send)
 
-    async def store_once(self, records: list[SizedT], stamp: Stamp) -> Refusals:
+    async def store_once(self, records: list[SizedT], stamp: BatchStamp | None) -> Refusals:
         """Store a batch that another node may repeat with the same stamp.
 
         This default is for a destination that cannot recognize the repetition.
@@ -177,9 +186,10 @@ class Outlet(ABC, Generic[SizedT]):
             for records, done in self._parcels:
                 if len(batch) >= BATCH_RECORDS or size_bytes >= BATCH_BYTES:
                     break
-                waiting.append((range(len(batch), len(batch) + len(records)), done))
+                indexes = range(len(batch), len(batch) + len(records))
+                waiting.append((indexes, done))
                 if isinstance(records, Whole):
-                    self._joined += waiting[-1][0][1:]
+                    self._joined += indexes[1:]
                 batch += records
                 size_bytes += sum(map(len, records))
             del self._parcels[: len(waiting)]
@@ -219,7 +229,7 @@ class TopicOutlet(Outlet[bytes]):
             return len((await self._topic()).partitions)
         return 1
 
-    async def store_once(self, records: list[bytes], stamp: Stamp) -> Refusals:
+    async def store_once(self, records: list[bytes], stamp: BatchStamp | None) -> Refusals:
         try:
             return await self._store(records, stamp)
         except StreamlogError as error:
@@ -231,7 +241,7 @@ class TopicOutlet(Outlet[bytes]):
         assert topic is not None
         return topic
 
-    async def _store(self, records: list[bytes], stamp: Stamp = ()) -> Refusals:
+    async def _store(self, records: list[bytes], stamp: BatchStamp | None = None) -> Refusals:
         topic = await self._topic()
         producer_id, epoch, count = stamp or (*await self._epochs.next(), len(topic.partitions))
         if count > len(topic.partitions):  # This node's metadata lags, or the topic was recreated.

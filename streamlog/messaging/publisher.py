@@ -132,10 +132,12 @@ class Publisher:
         shares, size_bytes, unroutable = dict[Binding, Whole](), 0, 0
         for count, (message, body) in enumerate(messages, 1):
             routes, data = self.destinations_of(message), self.prepared(message).record(body)
-            size_bytes, unroutable = size_bytes + len(data), unroutable + (not routes)
+            size_bytes += len(data)
+            if not routes:
+                unroutable += 1
             for to in routes:
                 check_destination(self._core.view, to)
-                shares.setdefault(Binding(to.vhost, "", *to[2:4]), Whole()).append(data)
+                shares.setdefault(to.destination_only(), Whole()).append(data)
             if not count % max(1, ROUTING_STEP // (1 + len(shares))):
                 await asyncio.sleep(0)
         self.send_now()

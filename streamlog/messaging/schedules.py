@@ -115,7 +115,8 @@ class Schedules:
 
 
 def _id_of(address: Address, number: int) -> str:
-    return f"{number:d}.{sha256(ascii(address[:2]).encode()).hexdigest()[:32]}"
+    address_text = ascii((address.exchange, address.key))
+    return f"{number:d}.{sha256(address_text.encode()).hexdigest()[:32]}"
 
 
 def _check_count(count: int) -> None:

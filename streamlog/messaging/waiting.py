@@ -13,7 +13,8 @@ from streamlog.partitions.leader_calls import unavailable
 
 OPERATION_S: Final = 60.0
 """How long a client's operation is retried. Clients of message brokers do not retry by themselves."""
-PAUSES_S: Final = (0.005, 0.5)
+FIRST_PAUSE_S: Final = 0.005
+PAUSE_S_MAX: Final = 0.5
 """The first and the longest pause between attempts."""
 
 ItemT = TypeVar("ItemT")
@@ -81,7 +82,7 @@ async def retrying(
     attempt: Callable[[], Awaitable[ResultT]], timeout_s: float | None = OPERATION_S
 ) -> ResultT:
     """Repeat an attempt while it fails temporarily. Raises its other errors, or REQUEST_TIMED_OUT."""
-    pause_s, why = PAUSES_S[0], "there was no answer"
+    pause_s, why = FIRST_PAUSE_S, "there was no answer"
     with suppress(TimeoutError):
         async with asyncio.timeout(timeout_s):
             while True:
@@ -92,5 +93,5 @@ async def retrying(
                         raise
                     why = error.message
                 await asyncio.sleep(pause_s)
-                pause_s = min(2 * pause_s, PAUSES_S[1])
+                pause_s = min(2 * pause_s, PAUSE_S_MAX)
     raise StreamlogError(Reason.REQUEST_TIMED_OUT, f"the operation timed out: {why}")

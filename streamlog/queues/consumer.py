@@ -287,7 +287,7 @@ class Consumer(Receiver):
             delivered = await self._workers.deliveries.of(delivery.leases)
             self._check_permissions()
         except BaseException as error:
-            delay_ms = UNREADABLE_MS * isinstance(error, Exception)
+            delay_ms = UNREADABLE_MS if isinstance(error, Exception) else 0
             self._workers.deliveries.release(delivery.leases, delay_ms)
             raise
         for each in delivered:

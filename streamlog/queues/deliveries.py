@@ -76,7 +76,7 @@ class Deliveries:
                 if next_id < (first_id := lease.id + stored.skipped):
                     self._drop_missing(range(next_id, first_id))
                 next_id = first_id + len(stored.records)
-                if message.run or message[:2] not in self._queue.resolved:
+                if message.run or (message.topic_id, message.partition) not in self._queue.resolved:
                     place = topic.name, message.partition, message.offset + stored.skipped
                     ids = range(first_id, next_id)
                     delivered.append(self._delivered(lease, ids, place, stored))
@@ -86,13 +86,15 @@ class Deliveries:
                 self._drop_missing(range(next_id, end_id))
         if not delivered and self.dropped > dropped:
             with suppress(StreamlogError):  # A later delivery checks the rest.
-                await self.drop_removed({each.message[:2]: None for each in leases})
+                await self.drop_removed({each.message.partition_id: None for each in leases})
         return delivered
 
     async def drop_removed(self, partitions: Container[PartitionId]) -> None:
         """Drop the waiting messages of these partitions whose records no longer exist."""
         held = self._queue.open
-        ready = (id_ for id_ in held.by_phase[READY] if held.messages[id_][:2] in partitions)
+        ready = (
+            id_ for id_ in held.by_phase[READY] if held.messages[id_].partition_id in partitions
+        )
         for id_ in list(islice(ready, CHECKED_ROWS_MAX)):
             if (message := held.messages.get(id_)) is None:
                 continue
@@ -120,7 +122,8 @@ class Deliveries:
         """
         by_partition: dict[PartitionId, list[Lease]] = {}
         for each in leases:
-            by_partition.setdefault(each.message[:2], []).append(each)
+            partition = each.message.topic_id, each.message.partition
+            by_partition.setdefault(partition, []).append(each)
         found: dict[int, list[Stored]] = {}
         failure = None
         for part in by_partition.values():

@@ -41,7 +41,8 @@ SKIPS_EVERY: Final = 15
 """After this many times ENDS_S, the cursors move past the records that the filters left out."""
 NO_START: Final = -1
 """It stands for a log's start that is not known yet, and lies below every real one."""
-RETRY_S: Final = (0.05, 1.0)
+FIRST_RETRY_S: Final = 0.05
+RETRY_S_MAX: Final = 1.0
 """The first and the longest pause between retries."""
 
 _LOG = logging.getLogger(__name__)
@@ -311,14 +312,14 @@ class Intake:
             queue.counted["purged"] += dropped
 
     async def _read(self, partition: PartitionId, level: range) -> None:
-        pause_s = RETRY_S[0]
+        pause_s = FIRST_RETRY_S
         while True:
             try:
                 # Slow loads happen outside the lock, so they do not block other partitions.
                 is_at_end = self._position(partition, level) >= self.ends.get(partition, 0)
                 if is_at_end and partition in self.ends and not await self._sleep(partition, level):
                     continue
-                if is_at_end or pause_s > RETRY_S[0]:
+                if is_at_end or pause_s > FIRST_RETRY_S:
                     await self._load(partition, level)
                     if self._pass_control_entries(partition, level):
                         continue
@@ -330,12 +331,12 @@ class Intake:
                     self._take_turn(partition, level, self._queue.open.room(level[0]))
                     self._on_read()
                     await asyncio.sleep(0)
-                pause_s = RETRY_S[0]
+                pause_s = FIRST_RETRY_S
             except StreamlogError as error:
                 error.__traceback__ = None  # Its frames refer to the error, which is a cycle.
                 self.problems[partition] = error.message
                 await asyncio.sleep(pause_s)
-                pause_s = min(2 * pause_s, RETRY_S[1])
+                pause_s = min(2 * pause_s, RETRY_S_MAX)
 
     def _due_key(self) -> Key | None:
         """Return the next key whose postponed messages can be read now."""
@@ -351,7 +352,7 @@ class Intake:
                 await self._load_from(key[0], postponed.start_of(key) or 0)
             except StreamlogError as error:
                 self.problems[key[0]] = error.message
-                await asyncio.sleep(RETRY_S[1])
+                await asyncio.sleep(RETRY_S_MAX)
                 continue
             if (start := postponed.start_of(key)) is not None and not self._queue.held:
                 self._resume(key[0], start)

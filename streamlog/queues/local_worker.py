@@ -119,7 +119,7 @@ class LocalWorker(Receiver):
             ]:
                 return found
             dropped = self._workers.deliveries.dropped  # The records were erased or trimmed.
-            await self._workers.deliveries.drop_removed([each[:2] for each in rows])
+            await self._workers.deliveries.drop_removed([each.partition_id for each in rows])
             if self._workers.deliveries.dropped == dropped:
                 break
             await asyncio.sleep(0)
@@ -230,7 +230,11 @@ class LocalWorker(Receiver):
 
     def first_unfinished(self, partition: PartitionId) -> int:
         """Return the offset below which the queue has finished with every record."""
-        offsets = [m.offset for m in self._queue.open.messages.values() if m[:2] == partition]
+        offsets = [
+            row.offset
+            for row in self._queue.open.messages.values()
+            if (row.topic_id, row.partition) == partition
+        ]
         offsets += (each.start for each in self._queue.postponed.of(partition))
         return min([*offsets, *self._queue.cursors.get(partition, (0,))])
 

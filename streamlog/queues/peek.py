@@ -34,7 +34,8 @@ async def oldest_messages(
     left, room = count or 1, RECEIVE_BYTES
     for id_ in heapq.nsmallest(left, queue.open.messages):
         row = queue.open.messages[id_]
-        length = min(left, row.length, max(room // max(1, row.size_bytes), not messages))
+        fitting = max(room // max(1, row.size_bytes), 0 if messages else 1)
+        length = min(left, row.length, fitting)
         if length <= 0:
             break
         messages.append(row.part(0, length))

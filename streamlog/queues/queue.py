@@ -176,15 +176,14 @@ class Queue:
         await require_topics(self._topic_access.view, named_topics(request.definition))
         added = [name for name in bound_topics(after) if name not in self.topics]
         ends = await ends_of(self._topic_access, added if request.from_end else ())
-        self._intake.runs_forbidden += (
-            needs_rows := not allows_runs(limits.QueueConfig.from_overrides(after.settings))
-        )
-        try:
-            while needs_rows and self._queue.open.runs:
-                await describe_some(self._queue, self._topic_access)
-                await self._commits.wait()
-        finally:
-            self._intake.runs_forbidden -= needs_rows
+        if not allows_runs(limits.QueueConfig.from_overrides(after.settings)):
+            self._intake.runs_forbidden += 1
+            try:
+                while self._queue.open.runs:
+                    await describe_some(self._queue, self._topic_access)
+                    await self._commits.wait()
+            finally:
+                self._intake.runs_forbidden -= 1
         if self._queue.definition is not before:
             raise unavailable(f"queue {self.name} was altered meanwhile")
         is_taken_over = request.take_ownership or changes_owner(before, after)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from abc import ABC, abstractmethod
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, NamedTuple
 
 from streamlog.model.settings.queue import RECEIVE_MESSAGES_MAX
 from streamlog.queues.core.dispatcher import Dispatcher, Lease, Now
@@ -41,6 +41,14 @@ class Receiver(ABC):
         """Accept leases, which may be none. The receiver has left the line, and may join it again."""
 
 
+class ServeResult(NamedTuple):
+    """The result of one round of serving a queue's receivers."""
+
+    has_leased: bool
+    has_more: bool
+    """Whether the round stopped at its limit, so that another round must follow."""
+
+
 class Receivers:
     """The line of one queue's receivers. They are served in the order in which they joined it."""
 
@@ -66,12 +74,12 @@ class Receivers:
         has_offers = self._queue.open.has_offers
         return has_offers() and any(has_offers(each.only) for each in self.waiting)
 
-    def serve(self, now: Now) -> tuple[bool, bool]:
+    def serve(self, now: Now) -> ServeResult:
         """Lease what can be leased. Return whether there was any, and whether more is left."""
         queue, messages, rows = self._queue, 0, 0
         for receiver in list(self.waiting) if queue.open.has_offers() else ():
             if messages >= ROUND_MESSAGES or rows >= ROUND_ROWS:
-                return True, True
+                return ServeResult(has_leased=True, has_more=True)
             if not queue.open.has_offers() or queue.next_delivery_ms > now.monotonic_ms:
                 break
             if queue.open.has_offers(receiver.only):
@@ -83,7 +91,7 @@ class Receivers:
         for receiver in list(self._impatient):
             self.leave(receiver)
             receiver.take((), receiver.lessee(queue).lease_ms, now.monotonic_ms)
-        return rows > 0, False
+        return ServeResult(has_leased=rows > 0, has_more=False)
 
     def serve_early(self, now: Now) -> None:
         """Lease messages without a commit, as far as the reservation allows it.

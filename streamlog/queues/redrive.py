@@ -169,7 +169,7 @@ def as_delivered(
 
     For a redriven message, these are the values of the original record.
     """
-    resolved = queue.resolved.get(message[:2])
+    resolved = queue.resolved.get(message.partition_id)
     is_resolved = resolved is not None and offset_ranges.has(resolved.bounds, message.offset)
     if not is_resolved or (origin := _origin(record, queue.head.name)) is None:
         return topic, message.partition, message.offset, record

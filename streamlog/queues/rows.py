@@ -87,10 +87,10 @@ def drop_missing(queue: Dispatcher, topic_access: TopicAccess, ids: range) -> in
     is_cleaned = False
     if (row := queue.open.row_of(ids.start)) is not None:
         message = queue.open.messages[row]
-        batch = topic_access.cached(message[:2], message.offset + ids.start - row)
+        batch = topic_access.cached(message.partition_id, message.offset + ids.start - row)
         is_cleaned = batch is not None and not batch.records  # Retention leaves no holes.
     count = queue.drop_messages(ids)
-    queue.counted.update(deleted=count, cleaned=count * is_cleaned)
+    queue.counted.update(deleted=count, cleaned=count if is_cleaned else 0)
     return count
 
 
@@ -133,5 +133,7 @@ async def describe_some(queue: Dispatcher, topic_access: TopicAccess) -> None:
             message = queue.open.messages[id_]._replace(run=0)
             if index in stored:
                 record, at_ms = stored[index]
-                message = message_of(run[:2], message.offset, at_ms, record, priority_of(record))
+                message = message_of(
+                    run.partition_id, message.offset, at_ms, record, priority_of(record)
+                )
             queue.open.describe(id_, message)

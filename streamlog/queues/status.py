@@ -96,7 +96,8 @@ class Status:
         held = self._queue.open
         for id_ in (*held.by_phase[DELAYED], *held.by_phase[LEASED]):
             message, attempts = held.messages[id_], held.delivery(id_).attempts
-            is_crowded = self._queue.postponed.start_of((message[:2], message.key_hash)) is not None
+            key = message.partition_id, message.key_hash
+            is_crowded = self._queue.postponed.start_of(key) is not None
             topic = self._view.topic_by_id(message.topic_id)
             if attempts >= STUCK_ATTEMPTS and is_crowded and topic:
                 return (

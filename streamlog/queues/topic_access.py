@@ -252,7 +252,8 @@ class TopicAccess:
         found: list[list[Stored]] = []
         starts: dict[PartitionId, int] = {}
         for message in messages:
-            partition, offset = message[:2], message.offset
+            partition = message.topic_id, message.partition
+            offset = message.offset
             end = offset if self.is_deleted(message.topic_id) else offset + message.length
             parts: list[Stored] = []
             part_end = -1

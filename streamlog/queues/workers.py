@@ -214,7 +214,8 @@ class Workers:
                     waited_ms=int(call.leased_at_ms - came_ms),
                 )
             except BaseException as error:
-                self.deliveries.release(call.leases, UNREADABLE_MS * isinstance(error, Exception))
+                delay_ms = UNREADABLE_MS if isinstance(error, Exception) else 0
+                self.deliveries.release(call.leases, delay_ms)
                 raise
 
     def _only(self, request: pb.ReceiveRequest) -> Only:

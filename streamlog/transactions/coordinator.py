@@ -321,8 +321,10 @@ class TransactionCoordinator(Coordinator[State, Command, Record, _Leading]):
         await self._insist(Complete(name, self._now_ms(), active.serial))
 
     def _count(self, entry: Entry) -> None:
-        self._counters.committed += entry.phase is Phase.COMMITTING
-        self._counters.aborted += entry.phase is Phase.ABORTING
+        if entry.phase is Phase.COMMITTING:
+            self._counters.committed += 1
+        elif entry.phase is Phase.ABORTING:
+            self._counters.aborted += 1
         if entry.was_interrupted:
             self._counters.timed_out += 1
             _LOG.warning(

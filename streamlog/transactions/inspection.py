@@ -206,8 +206,8 @@ class Inspection(Forwarding[TransactionCoordinator]):
         for count, key in enumerate(await self._all_partitions(), start=1):
             await _yield_at(count)
             with suppress(StreamlogError):
-                is_searched = await self._search_partition(key, oldest)
-                response.partition_count += is_searched
+                if await self._search_partition(key, oldest):
+                    response.partition_count += 1
         response.openings.extend(oldest.sorted())
         return response
 

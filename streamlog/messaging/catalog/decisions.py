@@ -59,7 +59,7 @@ class Draft:
         self.version, self.topology = stored.version, Topology(stored.entries())
         self._shares, self._stored = Shares(ENTRIES_MAX), Shares(STORED_QUEUES_MAX)
         for each in self.topology.entries.values():
-            self._count(each, 1)
+            self._charge_owner(each)
         self._put: dict[bytes, Entry] = {}
         self._removed: dict[bytes, None] = {}
 
@@ -90,8 +90,12 @@ class Draft:
             return self._change_queue(action, entry, known)
         if action == pb.ACTION_UPDATE:
             self._add(entry)
-        elif action == pb.ACTION_DELETE_IF_UNUSED and known[:2] in self.topology.matchers:
-            why = f"exchange {known[1]!r} in vhost {known[0]!r} in use: it has bindings"
+        elif (
+            action == pb.ACTION_DELETE_IF_UNUSED
+            and isinstance(known, Exchange)
+            and known.key in self.topology.matchers
+        ):
+            why = f"exchange {known.name!r} in vhost {known.vhost!r} in use: it has bindings"
             raise StreamlogError(Reason.DECLARATION_CONFLICT, why)
         else:
             self._remove(key)
@@ -160,7 +164,7 @@ class Draft:
             elif entry.kind == QUEUE and (entry.vhost, entry.destination) not in topology.queues:
                 raise unknown_queue(entry.vhost, entry.destination)
             binding_condition(entry.arguments)
-            if exchange_options(source.type, source.arguments)[0] == "headers":
+            if exchange_options(source.type, source.arguments).matching_type == "headers":
                 header_conditions(entry.arguments)
         elif isinstance(entry, Queue):
             if entry.source_topic:
@@ -172,20 +176,26 @@ class Draft:
     def _check_room(self, entry: Entry) -> None:
         for shares, amount, what in (
             (self._shares, weight(entry), "exchanges, queues and bindings"),
-            (self._stored, _is_stored(entry), "stored queues"),
+            (self._stored, 1 if _is_stored(entry) else 0, "stored queues"),
         ):
             if not (isinstance(entry, Member) or shares.fits(entry.owner, amount)):
                 why = f"the cluster has reached its limit of {shares.limit:,} {what}"
                 raise StreamlogError(Reason.CATALOG_FULL, why + shares.explain(entry.owner))
 
-    def _count(self, entry: Entry, sign: int) -> None:
-        self._shares.take(entry.owner, sign * weight(entry))
-        self._stored.take(entry.owner, sign * _is_stored(entry))
+    def _charge_owner(self, entry: Entry) -> None:
+        self._shares.take(entry.owner, weight(entry))
+        if _is_stored(entry):
+            self._stored.take(entry.owner)
+
+    def _refund_owner(self, entry: Entry) -> None:
+        self._shares.give(entry.owner, weight(entry))
+        if _is_stored(entry):
+            self._stored.give(entry.owner)
 
     def _add(self, entry: Entry) -> None:
         if replaced := self.topology.put(entry):
-            self._count(replaced, -1)
-        self._count(entry, 1)
+            self._refund_owner(replaced)
+        self._charge_owner(entry)
         self._put[key_of(entry)] = entry
 
     def _remove(self, first: bytes) -> None:
@@ -194,24 +204,26 @@ class Draft:
         for key in keys:
             if (entry := topology.remove(key)) is None:
                 continue
-            self._count(entry, -1)
+            self._refund_owner(entry)
             self._put.pop(key, None)
             self._removed[key] = None
             match entry:
-                case VirtualHost() | Member():
-                    keys += topology.children(KINDS[type(entry)][0], entry[0])
+                case VirtualHost():
+                    keys += topology.children("vhost", entry.name)
+                case Member():
+                    keys += topology.children("member", entry.member)
                 case Exchange():
-                    keys += topology.children("source", *entry[:2])
-                    keys += topology.children(EXCHANGE, *entry[:2])
+                    keys += topology.children("source", entry.vhost, entry.name)
+                    keys += topology.children(EXCHANGE, entry.vhost, entry.name)
                 case Queue():
-                    keys += topology.children(QUEUE, *entry[:2])
+                    keys += topology.children(QUEUE, entry.vhost, entry.name)
                     if not entry.node:
                         has_topic = not entry.source_topic
                         self._add(
                             Leftover(entry.stored_name, entry.queue_id, has_topic, entry.owner)
                         )
-                case Binding() if entry[:2] not in topology.matchers:
-                    if (source := topology.exchanges.get(entry[:2])) and source.auto_delete:
+                case Binding() if entry.source_key not in topology.matchers:
+                    if (source := topology.exchanges.get(entry.source_key)) and source.auto_delete:
                         keys.append(key_of(source))
 
 
@@ -240,13 +252,15 @@ def _terms(entry: Entry) -> dict[str, object]:
 
 
 def _check_equivalent(entry: Entry, declared: dict[str, object], known: Entry) -> None:
+    if not isinstance(entry, Exchange | Queue):
+        return
     if isinstance(entry, Queue) and isinstance(known, Queue) and entry.session != known.session:
         raise locked(known)
     for name, current in _terms(known).items():
         if declared[name] != current:
             raise StreamlogError(
                 Reason.DECLARATION_CONFLICT,
-                f"inequivalent arg '{name}' for {KINDS[type(entry)][0]} {entry[1]!r} in vhost"
-                f" {entry[0]!r}: received {json.dumps(declared[name])} but current is"
+                f"inequivalent arg '{name}' for {KINDS[type(entry)].name} {entry.name!r} in vhost"
+                f" {entry.vhost!r}: received {json.dumps(declared[name])} but current is"
                 f" {json.dumps(current)}",
             )

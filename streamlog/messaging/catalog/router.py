@@ -53,7 +53,7 @@ def route(
         else:
             matched = []
         if not matched:
-            _, alternate = exchange_options(exchange.type, exchange.arguments)
+            alternate = exchange_options(exchange.type, exchange.arguments).alternate_exchange
             matched = [] if alternate is None else [Binding(vhost, name, EXCHANGE, alternate)]
         for each in matched:
             if each.kind != EXCHANGE:

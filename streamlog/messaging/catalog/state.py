@@ -20,7 +20,7 @@ _CLASSES: Final[dict[str | None, Any]] = {name: kind for kind, (name, _) in KIND
 
 def encode_entry(entry: Entry) -> bytes:
     """Serialize an entry."""
-    return pb.Entry(**{KINDS[type(entry)][0]: entry._asdict()}).SerializeToString()
+    return pb.Entry(**{KINDS[type(entry)].name: entry._asdict()}).SerializeToString()
 
 
 def decode_entry(data: bytes) -> Entry:
@@ -65,7 +65,8 @@ class CatalogMachine(StateMachine[Stored, pb.Change, pb.Change]):
         if command.HasField("rows"):  # The hub repeats a change whose outcome it does not know.
             rows = command.rows
             is_new = rows.previous == state.rows_version < rows.version
-            return Decision((command,) * is_new, is_new or rows.version == state.rows_version)
+            is_accepted = is_new or rows.version == state.rows_version
+            return Decision((command,) if is_new else (), is_accepted)
         follows = command.previous == state.version
         return Decision((command,) if follows and command.version > state.version else (), follows)
 

@@ -107,15 +107,15 @@ class Topology:
             case VirtualHost():
                 self.vhosts[entry.name] = None
             case Exchange():
-                self.exchanges[entry[:2]] = entry
+                self.exchanges[entry.key] = entry
             case Queue():
-                self.queues[entry[:2]] = entry
+                self.queues[entry.key] = entry
             case Binding():
-                if entry[:2] not in self.matchers:
-                    source = self.require_exchange(*entry[:2])
-                    type_, _ = exchange_options(source.type, source.arguments)
-                    self.matchers[entry[:2]] = MATCHERS[type_]()
-                self.matchers[entry[:2]].add(entry)
+                if entry.source_key not in self.matchers:
+                    source = self.require_exchange(entry.vhost, entry.source)
+                    type_ = exchange_options(source.type, source.arguments).matching_type
+                    self.matchers[entry.source_key] = MATCHERS[type_]()
+                self.matchers[entry.source_key].add(entry)
                 with suppress(StreamlogError):  # Older releases took any arguments.
                     if condition := binding_condition(entry.arguments):
                         self.conditions[entry] = condition
@@ -135,14 +135,14 @@ class Topology:
             case VirtualHost():
                 del self.vhosts[entry.name]
             case Exchange():
-                del self.exchanges[entry[:2]]
+                del self.exchanges[entry.key]
             case Queue():
-                del self.queues[entry[:2]]
+                del self.queues[entry.key]
             case Binding():
-                self.matchers[entry[:2]].remove(entry)
+                self.matchers[entry.source_key].remove(entry)
                 self.conditions.pop(entry, None)
-                if ("source", *entry[:2]) not in self._children:
-                    del self.matchers[entry[:2]]
+                if ("source", entry.vhost, entry.source) not in self._children:
+                    del self.matchers[entry.source_key]
             case LiveRoute():
                 self.live[entry.vhost].remove(entry)
                 if not self.live[entry.vhost].routes:

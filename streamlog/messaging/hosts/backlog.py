@@ -130,7 +130,8 @@ class Backlog:
         if is_passed_on:
             self._forwarder.pass_on(self._queue, records[count:])
         why = f"queue {self._queue.name!r} has reached its x-max-length or x-max-length-bytes"
-        full = StreamlogError(Reason.QUEUE_FULL, why, retry_after_ms=RETRY_MS * (not is_passed_on))
+        retry_after_ms = 0 if is_passed_on else RETRY_MS
+        full = StreamlogError(Reason.QUEUE_FULL, why, retry_after_ms=retry_after_ms)
         return pb.CarryResponse(messages=count, refusal=to_proto(full))
 
     def _admissible(self, records: Sequence[Record]) -> int:
@@ -219,7 +220,7 @@ class Backlog:
                 spent.append(receipt)
             elif taken:
                 sizes[receipt] = len(taken.record.value)
-                failures = taken.deliveries - (not has_failed)
+                failures = taken.deliveries if has_failed else taken.deliveries - 1
                 delay_ms = options.retry_delay_ms(failures, has_failed=has_failed)
                 by_delay_ms.setdefault(delay_ms, []).append(receipt)
         self._send_away(spent, DELIVERY_LIMIT)

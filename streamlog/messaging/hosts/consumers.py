@@ -56,7 +56,9 @@ class Consumer:
     @property
     def credit(self) -> int:
         """The number of further messages that it accepts."""
-        return max(0, self.messages_max - self.messages) * (self.size_bytes < self.size_bytes_max)
+        if self.size_bytes >= self.size_bytes_max:
+            return 0
+        return max(0, self.messages_max - self.messages)
 
 
 class Consumers:

@@ -59,7 +59,8 @@ class Groups:
                 hands.setdefault(to, []).append(each)
             else:
                 self._parked.setdefault(to, deque()).append(each)
-                self._count([each], 1)
+                self.parked += 1
+                self._parked_bytes += each.record.ByteSize()
         return hands
 
     def unpark(self) -> dict[Consumer, list[Taken]]:
@@ -68,7 +69,8 @@ class Groups:
         for to, waiting in list(self._parked.items()):
             if to.credit:
                 hands[to] = [waiting.popleft() for _ in range(min(to.credit, len(waiting)))]
-                self._count(hands[to], -1)
+                self.parked -= len(hands[to])
+                self._parked_bytes -= sum([each.record.ByteSize() for each in hands[to]])
             if not waiting:
                 del self._parked[to]
         return hands
@@ -84,7 +86,3 @@ class Groups:
     def _owner(self, bucket: int) -> Consumer | None:
         owner = self._owners.get(bucket)
         return owner if owner and owner.attachment.consumers.get(owner.id) is owner else None
-
-    def _count(self, messages: Sequence[Taken], sign: int) -> None:
-        self.parked += sign * len(messages)
-        self._parked_bytes += sign * sum([each.record.ByteSize() for each in messages])

@@ -90,7 +90,7 @@ class Hosts:
         if not mirror.is_current:
             raise unavailable("the queue's node cannot reach the messaging catalog")
         if told.queue_id:
-            queue = mirror.topology.queues.get(queue[:2], queue)
+            queue = mirror.topology.queues.get(queue.key, queue)
         elif not told.queue.startswith(NATIVE_PREFIX):
             replies = self.reply_queues.get(told.queue)
             if replies is None or replies.vhost != told.vhost:
@@ -241,7 +241,8 @@ class Switchboard:
             except StreamlogError as error:
                 self._send(pb.CarryResponse(link=link, error=to_proto(error)))
         if found := self._links.get(link) if action else self._links.pop(link, None):
-            found[0].receive(found[1], request)
+            host, attachment = found
+            host.receive(attachment, request)
 
     def close(self) -> None:
         """End all links, because their node can no longer be reached."""

@@ -26,7 +26,7 @@ class Lifetime:
         self._now_ms, self.was_consumed = clock.monotonic_ms, False
         self._expires_ms = queue_options(queue.arguments).expires_ms or inf
         self._used_ms = self._started_ms = self._now_ms()
-        self._kept_until_ms = self._used_ms + RETURN_MS * queue.was_consumed
+        self._kept_until_ms = self._used_ms + (RETURN_MS if queue.was_consumed else 0)
 
     def note_use(self) -> None:
         """Start the time without use again."""
@@ -39,7 +39,7 @@ class Lifetime:
 
     def awaits_consumers(self, store: Store) -> bool:
         """Return whether a consumer may still be on its way back after a failure."""
-        inherited_until_ms = self._started_ms + RETURN_MS * store.is_inherited
+        inherited_until_ms = self._started_ms + (RETURN_MS if store.is_inherited else 0)
         return self._now_ms() < max(self._kept_until_ms, inherited_until_ms)
 
     def end_ms(self, queue: Queue) -> float:

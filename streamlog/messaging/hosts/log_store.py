@@ -108,9 +108,12 @@ class LogStore(Store):
         try:
             stored = await self._topic_access.send(self._own, request)
         finally:
-            self._transactions_seen += bool(batch.transactional_id)
+            if batch.transactional_id:
+                self._transactions_seen += 1
         self._worker.appended(self._own, stored.end)
-        return (not batch.transactional_id and stored.record_count) or len(records)
+        if batch.transactional_id:
+            return len(records)
+        return stored.record_count or len(records)
 
     async def is_decided(self) -> bool:
         if self._own is None or not (seen := self._transactions_seen):
@@ -164,7 +167,10 @@ class LogStore(Store):
                 room -= record.ByteSize()
                 if not cursor or message.offset >= cursor[priority_of(record)]:
                     shown = Browsed(record=record, sequence_number=number, enqueued_at_ms=at_ms)
-                    shown.failures, shown.is_taken = max(0, delivery.attempts - is_taken), is_taken
+                    shown.failures = (
+                        max(0, delivery.attempts - 1) if is_taken else delivery.attempts
+                    )
+                    shown.is_taken = is_taken
                     found.append(shown)
             if room <= 0:
                 break

@@ -77,7 +77,9 @@ class MemoryStore(Store):
         if len(self._batches) > PRODUCERS_MAX:
             del self._batches[next(iter(self._batches))]
         for record, data in zip(records, encoded, strict=True):
-            priority = self._max_priority and Envelope.of(record).properties.get("priority", 0)
+            priority = 0
+            if self._max_priority:
+                priority = Envelope.of(record).properties.get("priority", 0)
             self._last_id += 1
             self._ready.add(_Message(-min(priority, self._max_priority), self._last_id, data))
         return len(records)
@@ -91,7 +93,7 @@ class MemoryStore(Store):
         return taken
 
     async def peek(self, count: int) -> list[tuple[Record, int]]:
-        return [_as_taken(each)[1:3] for each in self._next(count)]
+        return [(each.record, each.stored_at_ms) for each in map(_as_taken, self._next(count))]
 
     def _next(self, count: int) -> list[_Message]:
         found, room = [], RECEIVE_BYTES
@@ -110,8 +112,10 @@ class MemoryStore(Store):
         later = (each for each in chain(self._taken.values(), ready) if each.id >= first)
         found, room = list[Browsed](), RECEIVE_BYTES
         for each in nsmallest(count, later, attrgetter("id")):
-            _, record, at_ms, *_ = _as_taken(each)
-            shown = Browsed(record=record, sequence_number=each.id, enqueued_at_ms=at_ms)
+            taken = _as_taken(each)
+            shown = Browsed(
+                record=taken.record, sequence_number=each.id, enqueued_at_ms=taken.stored_at_ms
+            )
             shown.failures, shown.is_taken = each.deliveries, each.id in self._taken
             found.append(shown)
             if (room := room - len(each.data)) <= 0:
@@ -134,7 +138,7 @@ class MemoryStore(Store):
                 if is_ack or how == pb.DISPOSITION_REJECT:
                     gone.append(each)
                 else:
-                    deliveries = each.deliveries + (how == pb.DISPOSITION_NACK)
+                    deliveries = each.deliveries + (1 if how == pb.DISPOSITION_NACK else 0)
                     self._ready.add(each._replace(deliveries=deliveries, takes=takes + 1))
             elif is_ack:  # The message may have returned when its link broke.
                 at = self._ready.bisect_left(_Message(rank, id_, b""))
@@ -162,7 +166,7 @@ class MemoryStore(Store):
 def _as_taken(message: _Message) -> Taken:
     record = Record.FromString(message.data)
     stored_at_ms = record.timestamp_delta_ms
-    receipt = _RECEIPT.pack(*message[:2], message.takes)
+    receipt = _RECEIPT.pack(message.negated_priority, message.id, message.takes)
     return Taken(
         receipt, record, stored_at_ms, message.deliveries + 1, message.deliveries > 0, message.id
     )

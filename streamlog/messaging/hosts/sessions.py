@@ -99,14 +99,19 @@ class Sessions:
     def release(self, token: int, how: native.Disposition = native.DISPOSITION_RELEASE) -> None:
         """End a lock, or the wait for one. `how` applies to the messages that are not settled."""
         if waiting := self._waiting.pop(token, None):
-            waiting[1](pb.CarryResponse(error=to_proto(lock_lost())))
+            _, answer = waiting
+            answer(pb.CarryResponse(error=to_proto(lock_lost())))
         if lock := self._locks.pop(token, None):
             self._index.set_lock(lock.session, 0)
             self._ended.setdefault(lock.session, how)
 
     def detach(self, attachment: Attachment) -> None:
         """Forget the waiting calls of a broken link. Its node repeats them, and keeps its locks."""
-        self._waiting = {t: each for t, each in self._waiting.items() if each[0] is not attachment}
+        self._waiting = {
+            token: (caller, answer)
+            for token, (caller, answer) in self._waiting.items()
+            if caller is not attachment
+        }
 
     def _grant(self, token: int, session: str) -> pb.CarryResponse:
         if session in self._index.stored.locks:
@@ -140,7 +145,7 @@ class Sessions:
     async def _return_messages(self) -> None:
         for session, how in list(self._ended.items()):
             if receipts := self._index.receipts(session):
-                leaving = {each[0] for each in self._backlog.leaving}
+                leaving = {receipt for receipt, _ in self._backlog.leaving}
                 await self._backlog.settle([r for r in receipts if r not in leaving], how)
             del self._ended[session]
 
@@ -168,7 +173,7 @@ class Sessions:
             hands.setdefault(holders[session_named(group_id(taken.record))], []).append(taken)
         if not self._store.has_ended:
             consumers.send(hands)
-        return self._clock.monotonic_ms() + RETRY_MS * self._store.is_paused
+        return self._clock.monotonic_ms() + (RETRY_MS if self._store.is_paused else 0)
 
     async def _take(self, ids: list[int]) -> list[Taken]:
         if not ids:

@@ -155,7 +155,8 @@ class Storage:
         beside = self._view.partition(*await self.partition_of(name))
         nodes, settings = beside.node_ids if beside else (), self._view.settings_for(QUEUE)
         fits = len(nodes) == self._cluster.operations.default_replication_factor
-        for assigned in ([Assignment(name, 0, nodes)] * fits, []):
+        preferred = [Assignment(name, 0, nodes)] if fits else []
+        for assigned in (preferred, []):
             try:
                 await self._cluster.create_topic(
                     name, partition_count=1, overrides=settings, assigned=assigned, user=user

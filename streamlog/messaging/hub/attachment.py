@@ -62,7 +62,7 @@ class Attachment:
             user=row.user,
             client_id=row.client_id,
             roles=tuple(row.roles),
-            expiry_s=row.expiry_s and NEVER,  # It must not end before its session.
+            expiry_s=NEVER if row.expiry_s else 0,  # It must not end before its session.
             receive_max=row.receive_max,
             ticket=result.number,
         )

@@ -99,7 +99,8 @@ class Chunks:
         for row in list[Copy | Chunk]([*earlier, *copies]):
             self._mailboxes.delete(row, keeps_place=row.number == entries[0].copy)
             yield
-        self._add(mailbox, entries, size_bytes, disk_bytes, min(ends_ms) and max(ends_ms))
+        expires_at_ms = max(ends_ms) if all(ends_ms) else 0
+        self._add(mailbox, entries, size_bytes, disk_bytes, expires_at_ms)
 
     def _small_chunks_before(self, copies: list[Copy]) -> list[Chunk]:
         """Return the chunks to merge with a mailbox's last copies, newest first.

@@ -124,11 +124,11 @@ class Client:
         self._listener, self._on_end, self.publisher.confirm = None, _ignore, _ignore
         self.publisher.send_now()
         taken = self._inbox.clear()
-        if self._to.detach(expiry_s, taken[CENTRAL]):
+        if self._to.detach(expiry_s, taken.central):
             told = {
                 "send_will": send_will,
                 "expiry_s": expiry_s,
-                "last_copy": taken[self._to.home.hub > 0],
+                "last_copy": taken.central if self._to.home.hub == CENTRAL else taken.other,
             }
             leave = partial(self._to.tell, self._to.home, None, leave=told)
             self._outbox.close(leave, has_will=send_will and self._has_will)
@@ -153,14 +153,16 @@ class Client:
             self._outbox.put_once(packet_id, record := envelope.record(body))
             self._guard.charge(Usage.PRODUCE, len(record))
             self._core.destinations.counters["published"] += 1
-            self._core.destinations.counters["unroutable"] += not has_destination
-        self._outbox.accepting[packet_id][1].append(done)
+            self._core.destinations.counters["unroutable"] += 0 if has_destination else 1
+        _, callbacks = self._outbox.accepting[packet_id]
+        callbacks.append(done)
         return has_destination
 
     def release(self, packet_id: int, done: Callable[[bool], None]) -> None:
         """Free the packet id of a published message, and tell `done` whether it was in use."""
         if packet_id in self._outbox.accepting:  # A repeated Accept must not follow its release.
-            self._outbox.accepting[packet_id][1].append(lambda _: self.release(packet_id, done))
+            _, callbacks = self._outbox.accepting[packet_id]
+            callbacks.append(lambda _: self.release(packet_id, done))
         else:
             self._to.tell(self._to.home, lambda result: done(result.existed), release=packet_id)
 

@@ -100,12 +100,14 @@ class Commits:
 
     def _send(self, commit: Commit, vhost: str, told: pb.Commit) -> Work[None]:
         user = commit.user
-        places = [Binding(vhost, "", *each.partition(":")[::2]) for each in told.destinations]
+        places = [Binding.from_destination_label(vhost, each) for each in told.destinations]
         for each in told.messages:
             message = Message(each.record)
             for to in map(places.__getitem__, each.destinations):
                 if to.kind != SUBSCRIBERS:
-                    self._forwards.add(Forward(vhost, *to[2:4], user, message, commit.number))
+                    self._forwards.add(
+                        Forward(vhost, to.kind, to.destination, user, message, commit.number)
+                    )
                 else:  # Only a retained message could still be refused, and a commit has none.
                     yield from self._subscriptions.publish(vhost, user, each.record, "keep")
                 yield

@@ -32,7 +32,7 @@ from streamlog.messaging.hub.rows import (
     Work,
 )
 from streamlog.messaging.hub.subscriptions import Subscriptions, Surroundings
-from streamlog.messaging.outlets import BATCH_BYTES, BATCH_RECORDS, Refusals, Stamp
+from streamlog.messaging.outlets import BATCH_BYTES, BATCH_RECORDS, BatchStamp, Refusals
 from streamlog.messaging.v1 import hub_pb2 as pb
 from streamlog.model.errors import Reason, StreamlogError
 from streamlog.model.messaging.entries import HUB_KINDS, RETAINED, TOPIC, Binding
@@ -117,7 +117,9 @@ class Forwards:
         found = route(self._node.topology, session.vhost, envelope, envelope.exchange)
         hubs = self._hubs_for(session, [to for to in found if to.kind in HUB_KINDS], only)
         others = [
-            to for to in found if to.kind not in HUB_KINDS and (not only or _label(to) in only)
+            to
+            for to in found
+            if to.kind not in HUB_KINDS and (not only or to.destination_label in only)
         ]
         has_room = self.memory.fits(session.user, message.size_bytes)
         for to in hubs if receipt and receipt.packet_id > PACKET_IDS else [*hubs, *others]:
@@ -140,7 +142,7 @@ class Forwards:
         """Return the hubs to which a message goes first."""
         vhost = session.vhost
         if only:
-            refused = [Binding(vhost, "", *each.partition(":")[::2]) for each in only]
+            refused = [Binding.from_destination_label(vhost, each) for each in only]
             return [to for to in refused if to.kind in HUB_KINDS]
         is_retained = any(to.kind == RETAINED for to in routed)
         if is_retained and not self._rows.is_spread:
@@ -152,7 +154,7 @@ class Forwards:
     def _send_to(self, to: Binding, user: str, message: Message, receipt: int) -> Work[None]:
         """Forward a message, unless it is for this hub. Raises HUB_FULL."""
         if to.kind not in HUB_KINDS or hub_of(to) != self._rows.hub:
-            self.add(Forward(to.vhost, *to[2:4], user, message, receipt))
+            self.add(Forward(to.vhost, to.kind, to.destination, user, message, receipt))
             return
         position = self._rows.position + 1 if to.kind == RETAINED else message.position
         yield from self._subscriptions.publish(
@@ -191,7 +193,7 @@ class Forwards:
             yield
         return request
 
-    def next_batch(self, to: Binding, stamp: Stamp) -> Work[list[Forward]]:
+    def next_batch(self, to: Binding, stamp: BatchStamp) -> Work[list[Forward]]:
         """Return the batch that a former hub has left, or else a new one with this stamp."""
         if (waiting := self.waiting[to])[0].stamp:
             return list(takewhile(lambda each: each.stamp, waiting))
@@ -243,7 +245,7 @@ class Forwards:
             receipt.refusal = to_proto(error).SerializeToString(deterministic=True)
             self._rows.save(receipt)
         if isinstance(receipt, Receipt):
-            receipt.refused += (_label(to),)
+            receipt.refused += (to.destination_label,)
             self._rows.remind(receipt, self._rows.now_ms + REFUSED_MS)
 
     def _answer_if_done(self, receipt: Receipt) -> None:
@@ -264,7 +266,3 @@ def _first_batch(waiting: deque[Forward]) -> list[Forward]:
         if (room := room - len(each.message.record)) <= 0:
             break
     return batch
-
-
-def _label(to: Binding) -> str:
-    return f"{to.kind}:{to.destination}"

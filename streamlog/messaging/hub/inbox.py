@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import deque
 from typing import Final, NamedTuple
 
+from streamlog.messaging.hub.directory import CENTRAL
 from streamlog.messaging.hub.uplink import DELIVERY_BYTES, Message, Uplinks
 from streamlog.messaging.v1 import hub_pb2 as pb
 
@@ -27,50 +28,65 @@ class Delivery(NamedTuple):
     is_central: bool
 
 
+class LastCopies(NamedTuple):
+    """The numbers of the last QoS 1 or 2 deliveries that a connection has taken, by their hub."""
+
+    central: int
+    other: int
+    """A connection gets deliveries from at most one hub besides the central hub."""
+
+
 class Inbox:
     """The deliveries of one connection, in order."""
 
-    __slots__ = ("_last_copies", "_size_bytes", "_uplinks", "deliveries")
+    __slots__ = ("_last_central_copy", "_last_other_copy", "_size_bytes", "_uplinks", "deliveries")
 
     def __init__(self, uplinks: Uplinks) -> None:
         self._uplinks, self._size_bytes = uplinks, 0
-        self._last_copies = [0, 0]
+        self._last_central_copy = self._last_other_copy = 0
         """The last copy from the central hub, and the last one from another hub."""
         self.deliveries: deque[Delivery] = deque()
 
     def put(self, hub: int, notice: pb.Notice, message: Message | None) -> bool:
         """Add a delivery unless it has come before. Return False if it was dropped for lack of room."""
         if copy := notice.copy:
-            if copy <= self._last_copies[hub > 0]:
+            if copy <= (self._last_central_copy if hub == CENTRAL else self._last_other_copy):
                 return True
-            self._last_copies[hub > 0] = copy
+            if hub == CENTRAL:
+                self._last_central_copy = copy
+            else:
+                self._last_other_copy = copy
         elif self._size_bytes > BEHIND_BYTES and (
             self._size_bytes > INBOX_BYTES_MAX or self._uplinks.untaken_bytes > NODE_BYTES_MAX
         ):
             return False
         flags = notice.retain, notice.is_repeated, tuple(notice.identifiers[:])
         self.deliveries.append(
-            Delivery(message, notice.qos, notice.packet_id, *flags, copy, not hub)
+            Delivery(message, notice.qos, notice.packet_id, *flags, copy, hub == CENTRAL)
         )
-        self._count(message, 1)
+        if message:
+            self._size_bytes += DELIVERY_BYTES + message.size_bytes
+            self._uplinks.untaken_bytes += message.add_holder()
         return True
 
     def take(self) -> Delivery:
         """Remove the oldest delivery, which must exist."""
         delivery = self.deliveries.popleft()
-        self._count(delivery.message, -1)
+        self._release_memory(delivery.message)
         return delivery
 
-    def clear(self) -> list[int]:
-        """Drop all deliveries, and return the last copies that were taken, as in `_last_copies`."""
-        taken = self._last_copies
+    def clear(self) -> LastCopies:
+        """Drop all waiting deliveries, and return how far the connection has taken deliveries."""
         while self.deliveries:
-            self._count((delivery := self.deliveries.pop()).message, -1)
-            if delivery.copy:
-                taken[not delivery.is_central] = delivery.copy - 1
-        return taken
+            delivery = self.deliveries.pop()
+            self._release_memory(delivery.message)
+            if delivery.copy and delivery.is_central:
+                self._last_central_copy = delivery.copy - 1
+            elif delivery.copy:
+                self._last_other_copy = delivery.copy - 1
+        return LastCopies(self._last_central_copy, self._last_other_copy)
 
-    def _count(self, message: Message | None, sign: int) -> None:
+    def _release_memory(self, message: Message | None) -> None:
         if message:
-            self._size_bytes += sign * (DELIVERY_BYTES + message.size_bytes)
-            self._uplinks.untaken_bytes += message.count_holder(sign)
+            self._size_bytes -= DELIVERY_BYTES + message.size_bytes
+            self._uplinks.untaken_bytes -= message.remove_holder()

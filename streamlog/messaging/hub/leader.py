@@ -32,7 +32,7 @@ from streamlog.messaging.hub.sessions import Sessions
 from streamlog.messaging.hub.spill import MailboxLog, Spill
 from streamlog.messaging.hub.subscriptions import Surroundings
 from streamlog.messaging.hub.uplink import Uplinks
-from streamlog.messaging.outlets import Epochs, Refusals, may_pass
+from streamlog.messaging.outlets import BatchStamp, Epochs, Refusals, may_pass
 from streamlog.messaging.v1 import catalog_pb2
 from streamlog.messaging.v1 import hub_pb2 as pb
 from streamlog.messaging.waiting import Changes
@@ -270,7 +270,7 @@ class Hub:
             return outcomes
 
         async def apply(action: catalog_pb2.Action, binding: Binding) -> object:
-            stamp = self._term, turn + (action == catalog_pb2.ACTION_DECLARE)
+            stamp = self._term, (turn + 1 if action == catalog_pb2.ACTION_DECLARE else turn)
             try:
                 return await self._mirror.execute(action, binding._replace(stamp=stamp))
             except StreamlogError as error:
@@ -300,10 +300,12 @@ class Hub:
         with suppress(StreamlogError):  # The hub has ended.
             while has_more:
                 self.sending_since_ms[to] = self._clock.monotonic_ms()
-                stamp = *await self._epochs.next(), await destinations.partition_count(to)
+                producer_id, epoch = await self._epochs.next()
+                stamp = BatchStamp(producer_id, epoch, await destinations.partition_count(to))
                 batch = await self.do(forwards.next_batch(to, stamp))
                 records = [each.message.record for each in batch]
-                refusals = await destinations.outlet(to).store_once(records, batch[0].stamp)
+                stamp = BatchStamp._make(batch[0].stamp)  # A former leader may have stamped it.
+                refusals = await destinations.outlet(to).store_once(records, stamp)
                 if to.kind == DELAY:
                     refusals = await self._until_scheduled(to, records, dict(refusals))
                 del self.sending_since_ms[to]
@@ -317,7 +319,8 @@ class Hub:
             await asyncio.sleep(10 * RETRY_S)
             if (to.vhost, to.destination) not in self._mirror.topology.queues:
                 break
-            left = await self._destinations.outlet(to).store_once([records[i] for i in again], ())
+            repeated = [records[index] for index in again]
+            left = await self._destinations.outlet(to).store_once(repeated, None)
             refusals = {index: error for index, error in refusals.items() if not may_pass(error)}
             refusals |= {again[place]: error for place, error in left.items()}
         return refusals

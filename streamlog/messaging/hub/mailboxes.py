@@ -16,7 +16,6 @@ from sortedcontainers import SortedList
 
 from streamlog.messaging.hub.audiences import Audiences
 from streamlog.messaging.hub.rows import (
-    ROW_BYTES,
     Chunk,
     Copy,
     Group,
@@ -137,7 +136,7 @@ class Mailboxes:
         mailbox.waiting[row.number], self.with_messages[mailbox] = row, None
         if isinstance(row, Chunk):
             self.chunks.add((row.first_offset, row.number))
-            self._count_chunk(row, 1)
+            self._add_chunk_to_totals(row)
             self._rows.remind(row, row.expires_at_ms)
             return
         message = row.message
@@ -164,7 +163,7 @@ class Mailboxes:
         if isinstance(row, Chunk):
             self.chunks.remove((row.first_offset, row.number))
             self.wanted.pop(row, None)
-            self._count_chunk(row, -1)
+            self._remove_chunk_from_totals(row)
         else:
             self._forget(row)
         if not mailbox.count:
@@ -187,11 +186,17 @@ class Mailboxes:
                 del mailbox.sent[copy]
                 mailbox.sent_bytes -= message.size_bytes
 
-    def _count_chunk(self, chunk: Chunk, sign: int) -> None:
-        chunk.mailbox.count += sign * chunk.count
-        chunk.mailbox.size_bytes += sign * chunk.size_bytes
-        self.memory.take(chunk.mailbox.user, sign * (ROW_BYTES + 2 * len(chunk.index)))
-        self.disk_bytes += sign * chunk.disk_bytes
+    def _add_chunk_to_totals(self, chunk: Chunk) -> None:
+        chunk.mailbox.count += chunk.count
+        chunk.mailbox.size_bytes += chunk.size_bytes
+        self.memory.take(chunk.mailbox.user, chunk.memory_bytes)
+        self.disk_bytes += chunk.disk_bytes
+
+    def _remove_chunk_from_totals(self, chunk: Chunk) -> None:
+        chunk.mailbox.count -= chunk.count
+        chunk.mailbox.size_bytes -= chunk.size_bytes
+        self.memory.give(chunk.mailbox.user, chunk.memory_bytes)
+        self.disk_bytes -= chunk.disk_bytes
 
     def expire(self, row: Copy | Chunk) -> None:
         """Delete a row whose messages have expired, or whose mailbox ends, and count them."""

@@ -126,7 +126,8 @@ class Outbox:
     def _add(self, send: Callable[[], None], *, needs_home: bool) -> None:
         needs_home &= self._to.is_spread or len(self._uplinks.directory.hubs) > 1
         self._waiting.append((send, needs_home))
-        self._for_home += needs_home
+        if needs_home:
+            self._for_home += 1
         self._advance()
 
     def _finish(self) -> None:
@@ -139,7 +140,9 @@ class Outbox:
             if self._unfinished and through_home != self._is_through_home:
                 return
             send, needs_home = self._waiting.popleft()
-            self._for_home, self._unfinished = self._for_home - needs_home, self._unfinished + 1
+            if needs_home:
+                self._for_home -= 1
+            self._unfinished += 1
             self._is_through_home = through_home
             send()
         is_overtaking = self._has_will and self._to.is_spread and self._unfinished

@@ -162,6 +162,11 @@ class Chunk(Row):
     first_offset: int
     expires_at_ms: int
 
+    @property
+    def memory_bytes(self) -> int:
+        """The memory that is charged for the chunk itself, whose messages are on disk."""
+        return ROW_BYTES + 2 * len(self.index)
+
 
 @dataclass(slots=True, eq=False)
 class Retained(Row):
@@ -228,21 +233,21 @@ class Spread(Row):
     hub: int
 
 
-_KINDS: Final = (
-    Message,
-    Session,
-    Group,
-    Subscription,
-    Copy,
-    Chunk,
-    Retained,
-    Receipt,
-    Forward,
-    Sender,
-    Commit,
-    Spread,
-)
-_CLASSES: Final[dict[str, Any]] = {each.__name__.lower(): each for each in _KINDS}
+_CLASSES: Final[dict[str, Any]] = {
+    "message": Message,
+    "session": Session,
+    "group": Group,
+    "subscription": Subscription,
+    "copy": Copy,
+    "chunk": Chunk,
+    "retained": Retained,
+    "receipt": Receipt,
+    "forward": Forward,
+    "sender": Sender,
+    "commit": Commit,
+    "spread": Spread,
+}
+"""The class for each field of the protobuf message `Row`. Their own fields are matched by name."""
 _FIELDS: Final = {
     _CLASSES[kind.name]: (kind.name, [each.name for each in kind.message_type.fields])
     for kind in rows_pb2.Row.DESCRIPTOR.fields

@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from copy import deepcopy
-from typing import Final
+from typing import Final, NamedTuple
 
 from streamlog.messaging.catalog.state import Stored
 from streamlog.messaging.hub.directory import CENTRAL, Directory
@@ -36,7 +36,15 @@ COPIES_PER_PIECE: Final = 10_000
 RESTORED_KEY: Final = 1 << 62
 """The guest key of restored sessions. No hub issues it."""
 
-_Mailboxes = dict[int, tuple[tuple[str, str, str], bool]]
+
+class _SavedMailbox(NamedTuple):
+    """The values by which a `SavedCopy` names its session or its shared subscription."""
+
+    name: tuple[str, str, str]
+    is_shared: bool
+
+
+_Mailboxes = dict[int, _SavedMailbox]
 
 
 # Saving.
@@ -60,12 +68,12 @@ def saved_pieces(stored: Stored) -> Iterator[SavedPiece | None]:
     )
     for number, data in roots["group"].items():
         group = Row.FromString(data).group
-        mailboxes[number] = (group.vhost, group.pattern, group.name), True
+        mailboxes[number] = _SavedMailbox((group.vhost, group.pattern, group.name), is_shared=True)
         yield None
     for number, data in roots["session"].items():
         if (session := Row.FromString(data).session).expiry_s:
             if hub or not session.guest_key:
-                mailboxes[number] = _name_of(session), False
+                mailboxes[number] = _SavedMailbox(_name_of(session), is_shared=False)
             kept = ("vhost", "user", "client_id", "roles", "expiry_s", "guest_key")
             yield SavedPiece(
                 hub=hub,
@@ -77,7 +85,7 @@ def saved_pieces(stored: Stored) -> Iterator[SavedPiece | None]:
         if number in roots["chunk"]:
             chunk = Row.FromString(roots["chunk"][number]).chunk
             if to := mailboxes.get(chunk.mailbox):
-                copy = SavedCopy(mailbox=to[0], is_shared=to[1], qos=1)
+                copy = SavedCopy(mailbox=to.name, is_shared=to.is_shared, qos=1)
                 yield SavedPiece(chunk=chunk, number=number, copies=[copy], hub=hub)
             continue
         piece = SavedPiece(message=Row.FromString(roots["message"][number]).message, number=number)
@@ -97,7 +105,9 @@ def _with_holders(
         if row.HasField("retained"):
             piece.retained.CopyFrom(row.retained)
         elif to and not copy.is_released:
-            saved = piece.copies.add(mailbox=to[0], is_shared=to[1], identifiers=copy.identifiers)
+            saved = piece.copies.add(
+                mailbox=to.name, is_shared=to.is_shared, identifiers=copy.identifiers
+            )
             saved.qos, saved.retain = copy.qos, copy.retain
         yield None
     yield piece if piece.copies or piece.HasField("retained") else None
@@ -143,7 +153,10 @@ def divided(pieces: Sequence[SavedPiece], directory: Directory) -> dict[int, lis
                 session.expiry_s = NEVER
                 shares[CENTRAL].append(SavedPiece(session=session, subscriptions=shared))
             continue
-        for hub in sorted({*map(hub_for, piece.copies), *[CENTRAL] * piece.HasField("retained")}):
+        hubs = set(map(hub_for, piece.copies))
+        if piece.HasField("retained"):
+            hubs.add(CENTRAL)
+        for hub in sorted(hubs):
             shares[hub].append(share := deepcopy(piece))
             del share.copies[:]
             share.copies.extend(each for each in piece.copies if hub_for(each) == hub)
@@ -258,7 +271,10 @@ def _copy(to: Session | Group, message: Message, saved: SavedCopy) -> Copy:
 
 
 def _mailbox(state: Sessions, copy: SavedCopy) -> Session | Group | None:
-    key = tuple(copy.mailbox)
-    groups, sessions = state.subscriptions.groups, state.by_vhost.get(key[0], {})
-    found: Session | Group | None = groups.get(key) if copy.is_shared else sessions.get(key[1:])
+    found: Session | Group | None
+    if copy.is_shared:
+        found = state.subscriptions.groups.get(tuple(copy.mailbox))
+    else:
+        vhost, user, client_id = copy.mailbox
+        found = state.by_vhost.get(vhost, {}).get((user, client_id))
     return found

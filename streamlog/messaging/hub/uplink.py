@@ -54,11 +54,19 @@ class Message:
         self.encoded: dict[Any, Any] = {}
         """A place where adapters may keep their encodings of the message."""
 
-    def count_holder(self, sign: int) -> int:
-        """Add 1 or -1 to the deliveries that wait, and return the change of the node's memory."""
-        self.holders += sign
-        is_first_or_last = self.holders == (sign > 0)
-        return sign * (DELIVERY_BYTES + is_first_or_last * (MESSAGE_BYTES + self.size_bytes))
+    def add_holder(self) -> int:
+        """Count one more waiting delivery, and return the bytes that it adds."""
+        self.holders += 1
+        if self.holders == 1:
+            return DELIVERY_BYTES + MESSAGE_BYTES + self.size_bytes
+        return DELIVERY_BYTES
+
+    def remove_holder(self) -> int:
+        """Count one waiting delivery less, and return the bytes that this frees."""
+        self.holders -= 1
+        if self.holders == 0:
+            return DELIVERY_BYTES + MESSAGE_BYTES + self.size_bytes
+        return DELIVERY_BYTES
 
     def remaining_s(self) -> int | None:
         """Return the seconds until the message expires, rounded up, or None if it does not."""

@@ -113,9 +113,10 @@ class Lists:
         wanted = range(seen.messages)[:: -1 if is_reversed else 1][start : stop + 1 or None]
         if wanted and max(wanted[0], wanted[-1]) >= (visible := len(seen.bodies)):
             indexes = f"-{visible} to -1" if is_reversed else f"0 to {visible - 1}"
+            hint = f", at the indexes {indexes}" if visible else ""
             raise invalid(
                 f"the list {name!r} has {seen.messages:,} elements, but only the oldest"
-                f" {visible:,} can be read now" + f", at the indexes {indexes}" * bool(visible)
+                f" {visible:,} can be read now{hint}"
             )
         return [seen.bodies[each] for each in wanted]
 

@@ -96,6 +96,8 @@ def _answer(pushes: list[_Push], length: int, stored: int, refusals: Refusals) -
         if (error := refusals.get(sent - 1)) is None:
             push.length.set_result(before + sent)
             continue
-        note = f"; it took only the first {stored - first:,} of the elements" * (stored > first)
+        note = ""
+        if stored > first:
+            note = f"; it took only the first {stored - first:,} of the elements"
         push.length.set_exception(StreamlogError(error.reason, error.message + note))
         push.length.exception()  # It is not a defect if the client has left without the error.

@@ -96,7 +96,7 @@ class Relay:
             ):
                 steps += 1
                 if route.node in self._unreachable:
-                    lost += not route.group
+                    lost += 0 if route.group else 1
                 elif not route.group:
                     choices.append([route])
                 elif not self._is_only_echo(route, data):
@@ -171,7 +171,8 @@ class Relay:
         for position, (index, number) in enumerate(zip(batch.indexes, batch.routes, strict=True)):
             route, message = self.routes.by_number.get(number), messages[index]
             if route is None or route.entry.group:
-                missed += [position] * (route is None or not _offer_in_turn(route, message))
+                if route is None or not _offer_in_turn(route, message):
+                    missed.append(position)
                 continue
             for each in list(route.subscriptions):
                 each.recipient.offer(each, message)

@@ -87,12 +87,12 @@ class Routes:
         caller = self._mirror.caller
         entry = LiveRoute(vhost, caller.member, kind, key, group, caller.node, owner=to.user)
         _check_room(self.subscriptions, to.user, 1, "subscriptions")
-        if (route := self._by_terms.get(entry[:5])) is None:
+        if (route := self._by_terms.get(entry.identity)) is None:
             what = "different subscriptions, in which a pattern counts several times"
             _check_room(self._weights, to.user, _weight(entry), what)
             self._weights.take(to.user, _weight(entry))
             route = Route(entry._replace(number=self._random.getrandbits(64)))
-            self._by_terms[entry[:5]] = self.by_number[route.entry.number] = route
+            self._by_terms[entry.identity] = self.by_number[route.entry.number] = route
         if not (route.subscriptions or route.is_unannounced):
             route.is_unannounced = True
             self.unannounced.add(route.entry)
@@ -130,7 +130,7 @@ class Routes:
             route.is_unannounced = False
             self.unannounced.remove(route.entry)
         if not entry.subscribers and route not in self._changed:
-            del self._by_terms[entry[:5]], self.by_number[entry.number]
+            del self._by_terms[entry.identity], self.by_number[entry.number]
             self._weights.give(entry.owner, _weight(entry))
 
     def _follow(self, old: Entry | None, new: Entry | None) -> None:

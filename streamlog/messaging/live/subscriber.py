@@ -143,7 +143,7 @@ class Subscriber:
         if not (self._inbox and self._flow.may_receive()):
             return None
         _, message = delivery = self._inbox.popleft()
-        self._count(message, -1)
+        self._release_memory(message)
         self._guard.charge(Usage.FETCH, message.size_bytes)
         self._core.destinations.counters["delivered"] += 1
         return delivery
@@ -171,7 +171,8 @@ class Subscriber:
             self.end(error)
             return False
         self._inbox.append((subscription, message))
-        self._count(message, 1)
+        self.waiting_bytes += DELIVERY_BYTES + message.size_bytes
+        self._relay.waiting_bytes += message.add_holder()
         self.count_received(subscription)
         if len(self._inbox) == 1:
             self._ready()
@@ -194,11 +195,12 @@ class Subscriber:
             self.unsubscribe(each)
         self._core.destinations.counters["skipped"] += len(self._inbox)
         while self._inbox:
-            self._count(self._inbox.pop()[1], -1)
+            _, message = self._inbox.pop()
+            self._release_memory(message)
 
-    def _count(self, message: Message, sign: int) -> None:
-        self.waiting_bytes += sign * (DELIVERY_BYTES + message.size_bytes)
-        self._relay.waiting_bytes += message.count_holder(sign)
+    def _release_memory(self, message: Message) -> None:
+        self.waiting_bytes -= DELIVERY_BYTES + message.size_bytes
+        self._relay.waiting_bytes -= message.remove_holder()
 
 
 def _scope(kind: str, key: str) -> tuple[str, str]:

@@ -91,9 +91,9 @@ class Bundle:
         )
         for each in bindings:
             check_destination(self._core.view, each)
-            self._records_for(Binding(each.vhost, "", each.kind, each.destination)).append(record)
+            self._records_for(each.destination_only()).append(record)
         self.charge(len(record), len(bindings))
-        self._core.destinations.counters.update(published=1, unroutable=not bindings)
+        self._core.destinations.counters.update(published=1, unroutable=0 if bindings else 1)
         return bool(bindings)
 
     def _records_for(self, to: Binding) -> list[bytes]:
@@ -210,7 +210,7 @@ def _routed(others: dict[Binding, list[bytes]]) -> pb.Commit:
     """Describe the messages for the hub. One that has several destinations is sent once."""
     commit, seen = pb.Commit(), dict[int, int]()
     for place, (to, records) in enumerate(others.items()):
-        commit.destinations.append(f"{to.kind}:{to.destination}")
+        commit.destinations.append(to.destination_label)
         last = -1
         for record in records:
             if (index := seen.get(id(record), -1)) <= last:  # It must follow the previous one.

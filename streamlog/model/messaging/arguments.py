@@ -108,6 +108,22 @@ class QueueOptions(NamedTuple):
         return dict(zip(_QUEUE_ARGUMENTS, self, strict=True))
 
 
+class ExchangeOptions(NamedTuple):
+    """The meaning of an exchange's type and arguments."""
+
+    matching_type: str
+    """The type by which messages are matched. For a delayed exchange, this is `x-delayed-type`."""
+    alternate_exchange: str | None
+
+
+class ConsumerArguments(NamedTuple):
+    """The meaning of a consumer's arguments."""
+
+    priority: int
+    timeout_ms: int | None
+    """The consumer's own acknowledgement timeout, or None if the queue's timeout applies."""
+
+
 def arguments_text(arguments: Table | None) -> str:
     """Return arguments in the form that the catalog stores."""
     text = json.dumps(plain(arguments or {}), sort_keys=True, separators=(",", ":"))
@@ -176,12 +192,12 @@ def check_new_queue(arguments: str, *, is_transient: bool) -> None:
         raise _invalid("x-max-age", "it applies only to streams; use x-message-ttl")
 
 
-def consumer_options(given: Table) -> tuple[int, int | None]:
+def consumer_options(given: Table) -> ConsumerArguments:
     """Return a consumer's priority, and its own timeout in milliseconds if it has one."""
     for name in filter(given.__contains__, _STREAM_READING):
         raise _invalid(name, "it applies only to streams, and a queue delivers all its messages")
     priority = argument(given, "x-priority", range(-(1 << 63), 1 << 63), 0)
-    return priority, argument(given, "x-consumer-timeout", range(1, 1 << 63))
+    return ConsumerArguments(priority, argument(given, "x-consumer-timeout", range(1, 1 << 63)))
 
 
 def check_expiration(text: str) -> None:
@@ -196,7 +212,7 @@ def _invalid(name: str, why: str) -> StreamlogError:
 
 
 @lru_cache(maxsize=256)
-def exchange_options(type_: str, arguments: str) -> tuple[str, str | None]:
+def exchange_options(type_: str, arguments: str) -> ExchangeOptions:
     """Return the type by which an exchange matches messages, and its alternate exchange."""
     given = {"x-delayed-type": None, **json.loads(arguments)}
     if type_ == DELAYED_TYPE:
@@ -204,7 +220,7 @@ def exchange_options(type_: str, arguments: str) -> tuple[str, str | None]:
     elif type_ not in EXCHANGE_TYPES:
         why = f"unknown exchange type {type_!a}; use {', '.join(EXCHANGE_TYPES)} or {DELAYED_TYPE}"
         raise StreamlogError(Reason.INVALID_REQUEST, why)
-    return type_, argument(given, "alternate-exchange", str)
+    return ExchangeOptions(type_, argument(given, "alternate-exchange", str))
 
 
 def header_conditions(arguments: str) -> tuple[bool, dict[str, Any]]:

@@ -48,6 +48,11 @@ class Exchange(NamedTuple):
     arguments: str = "{}"
     owner: str = ""
 
+    @property
+    def key(self) -> tuple[str, str]:
+        """The virtual host and the name, by which the catalog finds the exchange."""
+        return self.vhost, self.name
+
 
 class Queue(NamedTuple):
     """A queue. It is transient if it has a `node`, and otherwise stored."""
@@ -80,6 +85,16 @@ class Queue(NamedTuple):
     """A random number while a conditional deletion is under way. No host serves the queue then."""
 
     @property
+    def key(self) -> tuple[str, str]:
+        """The virtual host and the name, by which the catalog finds the queue."""
+        return self.vhost, self.name
+
+    @property
+    def identity(self) -> tuple[str, str, int]:
+        """The key and the id, which distinguish this queue from an earlier one of the same name."""
+        return self.vhost, self.name, self.queue_id
+
+    @property
     def ends_with_owner(self) -> bool:
         """Whether the queue holds a user's subscription or delayed messages, and is deleted with it."""
         return bool(self.owner) and self.name.startswith((OWN_PREFIX, DELAY_PREFIX))
@@ -102,6 +117,26 @@ class Binding(NamedTuple):
     owner: str = ""
     owner_roles: tuple[str, ...] = ()
     stamp: tuple[int, ...] = ()
+
+    @classmethod
+    def from_destination_label(cls, vhost: str, label: str) -> Binding:
+        """Return a binding that has only a destination, given its `destination_label`."""
+        kind, _, destination = label.partition(":")
+        return cls(vhost, "", kind, destination)
+
+    @property
+    def source_key(self) -> tuple[str, str]:
+        """The `Exchange.key` of the source exchange."""
+        return self.vhost, self.source
+
+    @property
+    def destination_label(self) -> str:
+        """The destination as KIND:NAME. Labels are stored, so their format must never change."""
+        return f"{self.kind}:{self.destination}"
+
+    def destination_only(self) -> Binding:
+        """Return a binding that has only this destination, so that it can be a key for grouping."""
+        return Binding(self.vhost, "", self.kind, self.destination)
 
 
 class Member(NamedTuple):
@@ -135,16 +170,29 @@ class LiveRoute(NamedTuple):
     subscribers: int = 0
     owner: str = ""
 
+    @property
+    def identity(self) -> tuple[str, int, str, str, str]:
+        """The fields that identify the route. Subscriptions that agree in them share the route."""
+        return self.vhost, self.member, self.kind, self.key, self.group
+
+
+class EntryKind(NamedTuple):
+    """How the catalog stores one class of entries."""
+
+    name: str
+    key_field_count: int
+    """How many of an entry's first fields identify it."""
+
 
 Entry = VirtualHost | Exchange | Queue | Binding | Member | Leftover | LiveRoute
-KINDS: Final[dict[type, tuple[str, int]]] = {
-    VirtualHost: ("vhost", 1),
-    Exchange: ("exchange", 2),
-    Queue: ("queue", 2),
-    Binding: ("binding", 6),
-    Member: ("member", 1),
-    Leftover: ("leftover", 1),
-    LiveRoute: ("live_route", 5),
+KINDS: Final[dict[type, EntryKind]] = {
+    VirtualHost: EntryKind("vhost", 1),
+    Exchange: EntryKind("exchange", 2),
+    Queue: EntryKind("queue", 2),
+    Binding: EntryKind("binding", 6),
+    Member: EntryKind("member", 1),
+    Leftover: EntryKind("leftover", 1),
+    LiveRoute: EntryKind("live_route", 5),
 }
 """The stored name of each kind of entry, and how many of its first fields identify an entry."""
 

@@ -36,7 +36,7 @@ def glob_matcher(pattern: str) -> Callable[[str], bool]:
 def _set_of(members: bytes, *, is_negated: bool) -> bytes:
     ends = map(b"".join, _MEMBER.findall(members))
     if ranges := b"".join(rb"\x%02x-\x%02x" % (min(each), max(each)) for each in ends):
-        return b"[%s%s]" % (b"^" * is_negated, ranges)
+        return b"[%s%s]" % (b"^" if is_negated else b"", ranges)
     return b"." if is_negated else b"(?!)"
 
 

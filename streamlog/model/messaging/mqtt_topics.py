@@ -27,8 +27,10 @@ def key_of_topic(topic: str) -> str:
 def pattern_of_filter(text: str) -> str:
     """Return the binding key that matches the same messages as a filter. Raises INVALID_REQUEST."""
     check_name("MQTT topic filter", text)
-    *levels, last = text.split("/")
-    literal = "".join(each for each in (*levels, last * (last != "#")) if each != "+")
+    levels = text.split("/")
+    if levels[-1] == "#":
+        levels.pop()
+    literal = "".join(each for each in levels if each != "+")
     if not text or "+" in literal or "#" in literal or "\0" in literal:
         raise StreamlogError(
             Reason.INVALID_REQUEST,

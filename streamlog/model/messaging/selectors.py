@@ -279,5 +279,6 @@ def _like(pattern: str, escape: str | None) -> Callable[[str], bool | None]:
             pieces[-1] += "." if each == "_" else re.escape(each)
     # The first place where a middle piece fits is always right, so its group is atomic.
     middle = "".join(f"(?>.*?{each})" for each in pieces[1:-1])
-    whole = re.compile(pieces[0] + middle + f".*{pieces[-1]}" * (len(pieces) > 1), re.DOTALL)
+    end = f".*{pieces[-1]}" if len(pieces) > 1 else ""
+    whole = re.compile(pieces[0] + middle + end, re.DOTALL)
     return lambda v: bool(whole.fullmatch(v)) if len(v) * len(pattern) <= LIKE_STEPS_MAX else None

@@ -225,7 +225,11 @@ class Dispatcher:
             self.move(partition, tuple(min(each, end) for each in self.cursors[partition]))
         self.reservation.forget(partition)
         self._split_at(partition, end)
-        lost = [i for i, m in self.open.messages.items() if m[:2] == partition and m.offset >= end]
+        lost = [
+            id_
+            for id_, row in self.open.messages.items()
+            if row.partition_id == partition and row.offset >= end
+        ]
         return sum(map(self.open.close, lost)) + self.postponed.keep(partition, end=end)
 
     def restart_at(self, offsets: Mapping[PartitionId, int]) -> None:
@@ -236,8 +240,9 @@ class Dispatcher:
         """
         for id_, row in list(self.open.messages.items()):
             delivery = self.open.delivery(id_)
-            if row[:2] in offsets and delivery.phase < DEAD and not delivery.holder:
-                self.counted["purged"] += min(row.length, max(0, offsets[row[:2]] - row.offset))
+            if row.partition_id in offsets and delivery.phase < DEAD and not delivery.holder:
+                skipped = max(0, offsets[row.partition_id] - row.offset)
+                self.counted["purged"] += min(row.length, skipped)
                 self.open.close(id_)
         for partition, offset in offsets.items():
             if partition in self.cursors:
@@ -291,7 +296,9 @@ class Dispatcher:
         self._split_at(partition, start)
         waiting = (*self.open.by_phase[READY], *self.open.by_phase[DELAYED])
         messages = ((id_, self.open.messages[id_]) for id_ in waiting)
-        return self.drop(id_ for id_, m in messages if m[:2] == partition and m.offset < start)
+        return self.drop(
+            id_ for id_, row in messages if row.offset < start and row.partition_id == partition
+        )
 
     def revive(self, now: Now) -> None:
         """Make the dead messages ready again, because there is no topic to store them in."""
@@ -341,7 +348,8 @@ class Dispatcher:
         in_turn = held.in_turn(lessee.only, several_per_key=lessee.several_per_key)
         for id_ in held.these(lessee.ids) if lessee.ids else in_turn:
             size_bytes, before = held.messages[id_].size_bytes, held.delivery(id_)
-            length = min(left, ids_end - id_, max(room // max(1, size_bytes), not leases))
+            fitting = max(room // max(1, size_bytes), 0 if leases else 1)
+            length = min(left, ids_end - id_, fitting)
             if length <= 0 or (number == EARLY_LEASE and before is not NEW):
                 break
             held.split(id_, length)
@@ -352,7 +360,8 @@ class Dispatcher:
             if lessee.session:
                 held.sessions[id_] = lessee
             left, room = left - message.length, room - message.length * size_bytes
-            self.counted["redeliveries"] += message.length * (before.attempts > 0)
+            if before.attempts > 0:
+                self.counted["redeliveries"] += message.length
             leases.append(Lease(id_, message, leased, bool(before.first_at_ms)))
             if not left:
                 break
@@ -474,7 +483,7 @@ class Dispatcher:
         """Split the run that has messages on both sides of this offset, if there is one."""
         for id_ in list(self.open.runs):
             message = self.open.messages[id_]
-            if message[:2] == partition and message.offset < offset:
+            if message.offset < offset and message.partition_id == partition:
                 self.open.split(id_, offset - message.offset)
 
     def is_last(self, delivery: Delivery) -> bool:

@@ -142,7 +142,9 @@ class OpenMessages:
         if self.postponed_keys and at.offered and not is_wanted:
             return 0  # Postponed messages are read twice, so read on only when workers need more.
         if not (is_wanted or self.on_moved):
-            room = min(room, READ_AHEAD - at.offered_count) * (at.offered_bytes < READ_AHEAD_BYTES)
+            if at.offered_bytes >= READ_AHEAD_BYTES:
+                return 0
+            room = min(room, READ_AHEAD - at.offered_count)
         return max(0, room)
 
     def is_full(self, message: Message) -> bool:
@@ -224,7 +226,7 @@ class OpenMessages:
         if level := self._offered.get(id_):
             self._offered[rest] = level
             level.offered.add(rest)
-            self._offers[whole[:2]] += 1
+            self._offers[whole.topic_id, whole.partition] += 1
 
     def isolate(self, row: int, id_: int, length: int) -> None:
         """Make `length` messages of a row, from `id_` on, a row of their own."""
@@ -326,7 +328,7 @@ class OpenMessages:
         elif was_in_line and not is_in_line:
             line.remove(id_)
             self._offer(id_, False)
-        self._leased[key] += (after == LEASED) - (before == LEASED)
+        self._leased[key] += (1 if after == LEASED else 0) - (1 if before == LEASED else 0)
         if line:
             self._offer(line[0], line[0] in self.by_phase[READY] and not self._leased[key])
         else:
@@ -350,7 +352,8 @@ class OpenMessages:
         level.offered_bytes += added * message.size_bytes
 
     def _partition_of(self, id_: int) -> PartitionId:
-        return self._origins.get(id_) or self.messages[id_][:2]
+        message = self.messages[id_]
+        return self._origins.get(id_) or (message.topic_id, message.partition)
 
     def _level_of(self, message: Message) -> _Level:
         return self._levels[min(message.priority, len(self._levels) - 1)]

@@ -142,7 +142,17 @@ class Pending:
     def add(self, row: int, time_ms: int, holder: int, call_id: int, now_ms: int) -> None:
         """Make the first message of a ready row pending. `time_ms` is the time in its id."""
         self._open.split(row, 1)
-        message = Message(*self._open.messages[row][:6], time_ms, 0)
+        first = self._open.messages[row]
+        message = Message(
+            first.topic_id,
+            first.partition,
+            first.offset,
+            first.size_bytes,
+            first.key_hash,
+            first.priority,
+            timestamp_ms=time_ms,
+            expires_at_ms=0,
+        )
         if message.offset in self._index.rows:  # The group was set back to an earlier id.
             self._open.close(self._index.rows[message.offset])
         self._open.describe(row, message)

@@ -50,7 +50,7 @@ class PostponedKeys:
 
     def add(self, message: Message, *, may_begin: bool) -> bool:
         """Postpone a newly read message if its key requires that, and return whether it does."""
-        key = message[:2], message.key_hash
+        key = (message.topic_id, message.partition), message.key_hash
         if key not in self._ranges:
             if not (may_begin and len(self._ranges) < KEYS_MAX and self._open.is_crowded(message)):
                 return False
@@ -99,7 +99,7 @@ class PostponedKeys:
             if known is None or not known.start <= message.offset < known.end:
                 continue
             has_room = not (self._open.is_full(message) or self._open.is_crowded(message))
-            left = max(0, known.messages - has_room)
+            left = max(0, known.messages - 1) if has_room else known.messages
             ranges[known.priority] = known._replace(
                 messages=left, timestamp_ms=message.timestamp_ms
             )

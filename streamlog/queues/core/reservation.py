@@ -74,7 +74,7 @@ class Reservation:
 
     def place(self, message: Message, now_ms: float) -> tuple[int | None, int]:
         """Return the id that is reserved for a new row, if any, and for how many of its messages."""
-        partition = message[:2]
+        partition = message.topic_id, message.partition
         self._read_at_ms[partition] = now_ms
         for offset, length, first_id in self.offsets.get(partition, ()):
             if 0 <= (skipped := message.offset - offset) < length:

@@ -29,7 +29,7 @@ def restored_queue(saved: QueueChange) -> QueueChange:
     check_queue_name(saved.head.name)
     checked(saved.definition)
     change = deepcopy(saved)
-    holders = [each * (each != IN_TRANSACTION) for each in saved.deliveries.holder]
+    holders = [0 if each == IN_TRANSACTION else each for each in saved.deliveries.holder]
     change.deliveries.holder[:] = holders if any(holders) else []
     _check_columns(change)
     change.head.revision = 1

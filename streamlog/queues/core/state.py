@@ -75,16 +75,31 @@ class Message(NamedTuple):
         """The number of messages that this row stands for."""
         return self.run or 1
 
+    @property
+    def partition_id(self) -> PartitionId:
+        """The topic id and the partition. Code that runs for each message reads the fields itself."""
+        return self.topic_id, self.partition
+
     def part(self, skipped: int, length: int) -> Message:
         """Return `length` of the messages, beginning after the first `skipped`."""
         if length == (self.run or 1):
             return self
-        return Message(*self[:2], self.offset + skipped, *self[3:8], length)
+        return Message(
+            self.topic_id,
+            self.partition,
+            self.offset + skipped,
+            self.size_bytes,
+            self.key_hash,
+            self.priority,
+            self.timestamp_ms,
+            self.expires_at_ms,
+            length,
+        )
 
 
 def oldest_by_partition(messages: Iterable[Message]) -> dict[PartitionId, Message]:
     """Return the message with the lowest offset in each partition."""
-    return {each[:2]: each for each in sorted(messages, reverse=True)}
+    return {(each.topic_id, each.partition): each for each in sorted(messages, reverse=True)}
 
 
 class Delivery(NamedTuple):
@@ -164,7 +179,7 @@ class QueueState:
         for at, ranges in self.postponed.items():
             firsts[at] = min(firsts[at], *(each.start for each in ranges))
         for each in self.messages.values():
-            if (at := each[:2]) in firsts:
+            if (at := (each.topic_id, each.partition)) in firsts:
                 firsts[at] = min(firsts[at], each.offset)
         return firsts
 

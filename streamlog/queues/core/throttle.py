@@ -53,10 +53,15 @@ class Throttle:
     def _record(self, id_: int, now_ms: float, *, failed: bool) -> None:
         if self._config.breaker_percent == UNLIMITED or now_ms < self.tripped_until_ms:
             return
-        self._failures += failed - self._has_failed.pop(id_, False)
+        if self._has_failed.pop(id_, False):
+            self._failures -= 1
+        if failed:
+            self._failures += 1
         self._has_failed[id_] = failed
         if len(self._has_failed) > BREAKER_MESSAGES:
-            self._failures -= self._has_failed.popitem(last=False)[1]
+            _, oldest_has_failed = self._has_failed.popitem(last=False)
+            if oldest_has_failed:
+                self._failures -= 1
         if self._failures >= self._config.breaker_percent:
             self._has_failed, self._failures = OrderedDict(), 0
             self.tripped_until_ms = now_ms + self._config.breaker_pause_ms

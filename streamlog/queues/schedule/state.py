@@ -59,7 +59,11 @@ class Holding(NamedTuple):
 
     def plus(self, other: Holding) -> Holding:
         """Return the sum of both."""
-        return Holding(self[0] + other[0], self[1] + other[1], self[2] + other[2])
+        return Holding(
+            self.pending + other.pending,
+            self.pending_bytes + other.pending_bytes,
+            self.ended + other.ended,
+        )
 
 
 class Schedule(NamedTuple):

@@ -104,7 +104,8 @@ class PendingEntries:
         if self._was_delivered(id_, request):
             return
         pending, now_ms = self._pending, self._now().wall_ms
-        deliveries = min(pending.delivery(id_).attempts + (not request.ids_only), DELIVERIES_MAX)
+        added = 0 if request.ids_only else 1
+        deliveries = min(pending.delivery(id_).attempts + added, DELIVERIES_MAX)
         if request.HasField("deliveries"):
             deliveries = request.deliveries
         holder = pending.see(request.holder, now_ms, is_active=is_active)

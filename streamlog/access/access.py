@@ -61,7 +61,7 @@ class Access:
         ports: AccessPorts,
         on_failure: Callable[[Exception], None],
     ) -> None:
-        """Connect the parts. `on_failure` is called if a bug stops a task such as login expiry."""
+        """Create and connect the parts. `on_failure` is called if a bug stops a background task."""
         config, view = settings.now, cluster.view
         self._cluster, self._ports, self._on_failure = cluster, ports, on_failure
         self._is_on = config.authentication != "off"

@@ -71,7 +71,7 @@ class Authenticator:
         self._jwt_characters = 0
         self._audited: dict[tuple[str, str, str, str], None] = {}
         self.ready = False
-        """Whether the view includes all revocations made while the node was down."""
+        """Whether the metadata includes all revocations made while the node was down."""
 
     def check_ready(self) -> None:
         """Raise METADATA_UNAVAILABLE unless the node can authenticate callers."""
@@ -121,6 +121,7 @@ class Authenticator:
         return self._accepted(call, Identity(key.user, _SIGNATURE, key))
 
     def _accepted(self, call: Call, identity: Identity) -> Identity:
+        """Check that an identity is still valid, and audit its first login from this peer."""
         self.verify(call, identity)
         key_id = identity.proof.key_id if isinstance(identity.proof, ApiKey) else ""
         if (login := (call.peer, identity.user, identity.mechanism, key_id)) not in self._audited:

@@ -47,7 +47,7 @@ from streamlog.model.settings.queue import RECEIVE_WAIT_MS_MAX
 from streamlog.v1.queue_service_pb2 import ReceiveRequest, ReceiveResponse
 
 STREAMS_PER_USER_MAX: Final = 9_000
-"""This is below a listener's limit on streams, so that an administrator can still connect."""
+"""The most streams of one user. It is below a listener's limit, so an administrator can still connect."""
 RECEIVE: Final = "/streamlog.v1.QueueService/Receive"
 
 
@@ -109,9 +109,7 @@ class AccessControl:
             raise to_call_failed(error) from None
 
     async def _enter(self, rule: Rule, call: Call) -> tuple[Call, UserPermit]:
-        """Authenticate the call, and return it with its principal and permit. Raises
-        StreamlogError.
-        """
+        """Authenticate a call, and return it with its principal and permit. Raises StreamlogError."""
         if isinstance(call.permit, UserPermit):  # It is part of a call of a `Session`.
             identity = call.permit.identity
             self._authenticator.verify(call, identity)
@@ -127,7 +125,10 @@ class AccessControl:
         return replace(call, principal=principal, authorization="", permit=permit), permit
 
     async def _take_turn(self, rule: Rule, call: Call, user: str, size_bytes: int) -> None:
-        """Wait briefly for the quotas. `call` is the call before `_enter`. Raises QUOTA_EXCEEDED."""
+        """Wait briefly until the user's quotas allow the call. Raises QUOTA_EXCEEDED.
+
+        `call` is the original call, and not the one that `_enter` returns.
+        """
         quotas = self._quotas
         if call.method in KEEP_ALIVE_METHODS:
             return
@@ -142,7 +143,7 @@ class AccessControl:
             await quotas.take_soon(user, rule.usage, amounts[rule.usage])
 
     async def _poll_for_turn(self, permit: UserPermit, poll: ReceiveRequest) -> bool:
-        """Spend a long poll's time on the quotas first. Return False if none is left."""
+        """Wait for the quotas, and shorten the long poll by that time. Return False if it is used up."""
         now_s = asyncio.get_running_loop().time
         end_s = now_s() + poll.wait_ms / 1_000
         try:
@@ -232,7 +233,7 @@ class _UserStream:
         self._stream, self._rule = stream, rule
         self._throttle = StreamThrottle(stream, permit.identity.user, rule.usage, quotas)
         self._running = asyncio.timeout(None)
-        """`end` expires this timeout to interrupt the handler wherever it is waiting."""
+        """A timeout that `end` expires, to interrupt the handler wherever it is waiting."""
 
     async def run(self, handler: StreamHandler) -> None:
         try:

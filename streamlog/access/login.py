@@ -42,9 +42,12 @@ LOGINS_PER_ADDRESS_MAX: Final = 20
 """The most concurrent logins from one address."""
 TURNS_MAX: Final = 256
 TURNS_PER_ADDRESS_MAX: Final = 16
-"""Queued logins use only a part of the slots, which leaves room for the Login stream."""
+"""The most slots for one address's queued logins. The others are left for the Login stream."""
 FAILURES_IN_A_ROW_MAX: Final = 20
-"""After this many failures, the waiting logins of an address lose the protection of `is_queued`."""
+"""After this many failures, an address's waiting logins are no longer exempt from the login timeout.
+
+They also count against the limit on connections that have not logged in. See `is_queued`.
+"""
 TIMEOUT_MS: Final = 5_000
 FAILURE_PAUSE_MS: Final = 100
 NONCE_BYTES: Final = 24
@@ -77,7 +80,7 @@ class Logins:
         self._passwords = passwords
         self._turns = Turns(TURNS_MAX, TURNS_PER_ADDRESS_MAX)
         self._queued: Counter[tuple[str, str]] = Counter()
-        """The logins within `queued`, by listener and peer. A new connection may reuse a port."""
+        """The number of logins inside `queued`, by listener and peer. A connection may reuse a port."""
         self._failures: dict[str, int] = {}
         """The failures since the last success of each address that has queued logins."""
         self._open = Shares(LOGINS_MAX)
@@ -124,14 +127,14 @@ class Logins:
                 self._failures.pop(address, None)
 
     def is_queued(self, call: Call) -> bool:
-        """Return whether the connection waits for the node's check, and does not seem to guess."""
+        """Return whether a connection's login waits for the node, and is not from a guessing address."""
         return (call.listener, call.peer) in self._queued and (
             self._failures.get(address_of(call), 0) < FAILURES_IN_A_ROW_MAX
         )
 
     @contextmanager
     def limited(self, call: Call) -> Iterator[None]:
-        """Occupy a login slot. Every `by_…` method must be called while one is held."""
+        """Occupy a login slot, or raise OVERLOADED. Credentials may be checked only while one is held."""
         if self._is_full(address := address_of(call)):
             why = f"too many logins at a time: {LOGINS_PER_ADDRESS_MAX} per address, {LOGINS_MAX} in total"
             self._audit.refusal("login_refused", call, "", why)
@@ -182,13 +185,14 @@ class Logins:
         return await self._authenticator.identify(replace(call, authorization=f"Bearer {token}"))
 
     def by_signature(self, call: Call, signature: Signature) -> Identity:
-        """Log in a Service Bus client. See `Authenticator.identify_signer` for the caller's duties."""
+        """Log in a Service Bus client. `Authenticator.identify_signer` lists the caller's checks."""
         return self._authenticator.identify_signer(call, signature)
 
     def _is_full(self, address: str) -> bool:
         return self._open.held(address) >= LOGINS_PER_ADDRESS_MAX or not self._open.fits(address)
 
     def _credential(self, user: str, mechanism: str) -> ScramCredential:
+        """Return the user's stored credential, or a decoy that hides that the user does not exist."""
         state = self._view.state
         made_up = decoy(mechanism, user, state.decoy_key if state else b"")
         return self._authenticator.credential_of(user, mechanism) or made_up

@@ -29,7 +29,7 @@ def lacking(
     resource_type: ResourceType,
     name: str,
 ) -> str:
-    """Return why the owner may not do this now, or "" if it may.
+    """Return why the owner may not perform the operation now, or "" if it may.
 
     Work without an owner is always allowed. It was set up without a login, or by an older release.
     """

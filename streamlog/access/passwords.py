@@ -1,11 +1,11 @@
-"""Checks the passwords that clients send themselves, and remembers the right ones.
+"""Checks the passwords that clients send in plain form, and caches the correct ones.
 
 A check hashes for a few milliseconds on purpose, so 10,000 reconnecting devices would need half a
 minute. The node therefore keeps a MAC of each accepted password together with its credential. The
 MAC's key exists only in this process, and a changed password has another credential.
 
-Invariant: guessing is no faster for it. Every check waits in the same line, even that of a
-remembered password, and every wrong password is hashed before the checks behind it are answered.
+Invariant: the cache does not make guessing faster. Every check waits in the same queue, even for a
+cached password, and every wrong password is hashed before the checks behind it are answered.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from streamlog.model.access.scram import ScramCredential, derive
 
 REMEMBERED_MAX: Final = 20_000
 HASHES_PER_JOB: Final = 4
-"""Handing work to a thread takes turns of the event loop, which on a busy node outlast one hash."""
+"""The most passwords per job of the worker. On a busy node, starting a job takes longer than a hash."""
 
 
 @dataclass(frozen=True, slots=True, eq=False)

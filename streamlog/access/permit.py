@@ -49,8 +49,7 @@ class UserPermit(Permit):
         self._principals: list[str] = []
         self._allowed: set[str | int] = set()
         self._needed: dict[Right, list[str | int]] = {}
-        """The resources that the call named last. A stream ends if it loses a permission on them.
-        """
+        """The resources that the call named last. A stream ends if it loses a permission on them."""
         self._changed: Callable[[], None] | None = None
 
     def allows(self, resource: str | int) -> bool:

@@ -24,7 +24,7 @@ from streamlog.model.errors import Reason, StreamlogError
 CALL_WAIT_MS: Final = 1_000
 """A call that would wait longer is refused. Messages on streams wait without a limit."""
 LOOK_MS: Final = 250
-"""How often a caller that waits checks whether the quota was changed."""
+"""How often a waiting caller checks whether its quota was changed."""
 KEEP_ALIVE_METHODS: Final = frozenset(
     {
         "/streamlog.v1.LogService/Handshake",
@@ -42,17 +42,21 @@ KEEP_ALIVE_METHODS: Final = frozenset(
         "/Kafka/ShareAcknowledge",
     }
 )
-"""The methods that keep a member or a lease alive, or that a client needs to get back to them after it
-lost a connection. No quota counts, delays or refuses them. A member commits before it gives up a
-partition, so OffsetCommit is among them."""
+"""The methods that no quota counts, delays or refuses.
+
+They keep a member or a lease alive, or a client needs them to resume that after a lost connection. A
+member commits before it gives up a partition, so OffsetCommit is among them.
+"""
 
 
 @dataclass(slots=True)
 class _Bucket:
+    """The token bucket of one user and one rate. Its tokens are negative while the user is in debt."""
+
     tokens: float
     filled_ms: float
     charged: int = 0
-    """The sum of all that was ever taken."""
+    """The total amount that was ever charged to the bucket."""
     takers: int = 0
     turn: asyncio.Lock = field(default_factory=asyncio.Lock)
 
@@ -67,21 +71,24 @@ class _Bucket:
 
 
 class Place:
-    """A position in the line for a quota. Its turn comes when the earlier debt is paid off."""
+    """A position in the waiting line for a quota.
+
+    Its turn comes when the quota's rate has covered everything that was charged before it.
+    """
 
     def __init__(self, bucket: _Bucket, rate: Callable[[], int], clock: Clock) -> None:
         self._bucket, self._rate, self._clock = bucket, rate, clock
         self._charged_before = bucket.charged
 
     def owed(self) -> float:
-        """Return how many bytes or calls of the debt before this place are not paid off yet."""
+        """Return how many bytes or calls that were charged before this position are not covered yet."""
         if not (rate := self._rate()):
             return 0
         charged_later = self._bucket.charged - self._charged_before
         return max(0, -self._bucket.fill(rate, self._clock.monotonic_ms()) - charged_later)
 
     def wait_ms(self) -> int:
-        """Return the time until its turn at the present rate, or 0 if its turn has come."""
+        """Return how long this position must wait at the current rate, or 0 if its turn has come."""
         return math.ceil(1_000 * owed / self._rate()) if (owed := self.owed()) else 0
 
 
@@ -99,7 +106,7 @@ class Quotas:
         return self._view.policy.quota_of(user) is not None
 
     async def take(self, user: str, usage: Usage, amount: int) -> None:
-        """Wait for the user's turn, and then take the amount."""
+        """Wait until the user's quota is out of debt, and then charge the amount."""
         if not self.rate(user, usage):
             return
         bucket = self._bucket(user, usage)
@@ -115,7 +122,7 @@ class Quotas:
             bucket.takers -= 1
 
     def take_now(self, user: str, usage: Usage, amount: int) -> bool:
-        """Take the amount if that needs no wait, and return whether it was taken."""
+        """Charge the amount if the user need not wait, and return whether it was charged."""
         if rate := self.rate(user, usage):
             bucket = self._bucket(user, usage)
             if bucket.takers or bucket.fill(rate, self._clock.monotonic_ms()) < 0:
@@ -124,7 +131,7 @@ class Quotas:
         return True
 
     async def take_soon(self, user: str, usage: Usage, amount: int) -> None:
-        """Wait for the user's turn for at most CALL_WAIT_MS. Raises QUOTA_EXCEEDED."""
+        """Charge the amount after waiting at most CALL_WAIT_MS. Raises QUOTA_EXCEEDED."""
         try:
             async with asyncio.timeout(CALL_WAIT_MS / 1_000):
                 await self.take(user, usage, amount)
@@ -141,12 +148,12 @@ class Quotas:
         )
 
     def last_place(self, user: str, usage: Usage) -> Place:
-        """Return the place behind everything that the user has taken so far."""
+        """Return the position in the line behind everything that the user has been charged so far."""
         rate = partial(self.rate, user, usage)
         return Place(self._bucket(user, usage), rate, self._clock)
 
     def charge(self, user: str, usage: Usage, amount: int) -> None:
-        """Take the amount without waiting. The user's next call waits for any debt."""
+        """Charge the amount without waiting. The user's next call waits for any debt."""
         if rate := self.rate(user, usage):
             bucket = self._bucket(user, usage)
             bucket.fill(rate, self._clock.monotonic_ms())

@@ -80,11 +80,11 @@ class Session:
         return UserQuotas(self._quotas, self._identity.user)
 
     def audit_change(self, call: Call, request: Mapping[str, object], outcome: str) -> None:
-        """Write a change to the audit log that no native method has made."""
+        """Audit a change that was made without a native method, which would have audited it."""
         self._audit.change(call, request, outcome)
 
     def audit_refusal(self, event: str, method: str, why: str) -> None:
-        """Write a refusal to the audit log that the protocol's own rules have made."""
+        """Audit a refusal that comes from the protocol's own rules."""
         call = replace(self._connection, method=method)
         self._audit.refusal(event, call, self.user and USER + self.user, why)
 

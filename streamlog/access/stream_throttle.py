@@ -33,7 +33,7 @@ class StreamThrottle:
         self._stream, self._user, self._usage, self._quotas = stream, user, usage, quotas
         self._unreported_ms, self._is_consume = 0.0, stream.call.method == CONSUME
         self._sending = asyncio.Lock()
-        """The handler sends its results from another task, and gRPC takes one message at a time."""
+        """Serializes sends, because the handler sends from another task and gRPC allows only one."""
 
     async def admit(self, request: bytes) -> None:
         """Wait until a request that has arrived may be handled."""
@@ -46,14 +46,14 @@ class StreamThrottle:
                 await take(usage, amount)
 
     async def wait_to_send(self, response: bytes) -> None:
-        """Wait until a response may leave."""
+        """Wait until the user's quota allows a response to be sent, and charge it."""
         if self._is_consume:
             self._quotas.charge(self._user, Usage.FETCH, len(response))
         elif self._usage is Usage.FETCH and self._quotas.apply_to(self._user):
             await self._take(Usage.FETCH, len(response))
 
     async def send(self, response: bytes) -> None:
-        """Send a response, but not in the middle of a report."""
+        """Send a response, after any throttling report that is being sent."""
         async with self._sending:
             await self._stream.send(response)
 

@@ -25,7 +25,7 @@ BEFORE_LOGIN_MAX: Final = 1_000
 At the limit, a new connection replaces the oldest one of the address that has the most.
 """
 QUEUED_MAX: Final = 16_384
-"""The further connections that may wait for the node to check the credentials that they have sent.
+"""The most connections, beyond BEFORE_LOGIN_MAX, that may wait for the node to check their credentials.
 
 Their wait does not count toward handshake.timeout.ms.
 """
@@ -62,7 +62,7 @@ class Connections:
     def __init__(
         self, settings: LiveSettings, clock: Clock, is_queued: Callable[[Call], bool]
     ) -> None:
-        """Take `is_queued`, which says whether a connection's login is waiting for the node."""
+        """Create the tracker. `is_queued` says whether a connection's login is waiting for the node."""
         self._settings, self._clock, self._is_queued = settings, clock, is_queued
         self._since_ms: dict[Tracked, float] = {}
         """All connections, with the time at which each was opened or was last seen queued."""
@@ -105,7 +105,7 @@ class Connections:
             connection.close(why)
 
     def may_log(self, call: Call, reason: str) -> bool:
-        """Return whether to log a client's fault, so that a client that retries fills no log."""
+        """Return whether to log a client's error. A rate limit keeps retries from flooding the log."""
         return not self._is_stopping and self._log_limit.allows(address_of(call), reason)
 
     def _sort(self, connection: Tracked) -> None:
@@ -121,6 +121,7 @@ class Connections:
             self._since_ms[connection] = self._clock.monotonic_ms()
 
     def _make_room(self) -> None:
+        """Close a connection that has not logged in, if their number has reached BEFORE_LOGIN_MAX."""
         if len(self._before_login) >= BEFORE_LOGIN_MAX:
             for connection in list(self._before_login):
                 self._sort(connection)

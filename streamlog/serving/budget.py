@@ -9,10 +9,10 @@ from streamlog.model.shares import ANONYMOUS, Shares
 
 
 class ByteBudget:
-    """Bytes that may be held at a time, divided among users as `streamlog.model.shares` describes.
+    """A limit on the bytes held at a time, divided among users as `streamlog.model.shares` describes.
 
-    The takers of one user are served in the order in which they came, and waiting users take turns.
-    A user may overtake the one whose turn it is only if it holds less, so nobody starves.
+    The callers of one user are served in the order in which they came, and waiting users take turns.
+    A user may overtake the user whose turn it is only if it holds less, so nobody starves.
 
     Invariant: `used` stays within the limit and its reserve. The exceptions are `overdraw`, and a
     request larger than the limit, which is let through when nothing else is held.
@@ -20,10 +20,10 @@ class ByteBudget:
 
     def __init__(self, limit: int) -> None:
         self.waits = 0
-        """How often a taker had to wait."""
+        """How many calls of `take` had to wait."""
         self._shares = Shares(limit)
         self._waiters: dict[str, deque[tuple[int, asyncio.Future[None]]]] = {}
-        """The waiting takers of each user, with users in turn order. No queue is empty."""
+        """The waiting calls of each user, with the users in turn order. No queue is empty."""
 
     @property
     def limit(self) -> int:
@@ -37,7 +37,7 @@ class ByteBudget:
 
     @property
     def has_waiters(self) -> bool:
-        """Whether any taker is waiting for room."""
+        """Whether any caller is waiting for room."""
         return bool(self._waiters)
 
     def fits(self, size: int, user: str = ANONYMOUS) -> bool:
@@ -69,7 +69,7 @@ class ByteBudget:
         self._shares.take(user, size)
 
     def set_limit(self, limit: int) -> None:
-        """Change the limit. What is taken already stays taken."""
+        """Change the limit. Bytes that are already taken stay taken."""
         self._shares.limit = limit
         self._wake()
 
@@ -87,7 +87,7 @@ class ByteBudget:
         return shares.room(user) >= max(size, 1)
 
     def _may_go(self, user: str) -> bool:
-        """Return whether it is the user's turn, or it may overtake. Somebody must be waiting."""
+        """Return whether it is the user's turn, or the user may overtake. There must be waiters."""
         first = next(iter(self._waiters))
         return user == first or self._shares.held(user) < self._shares.held(first)
 
@@ -105,7 +105,7 @@ class ByteBudget:
                     self._waiters[user] = queue
 
     def _next_user(self) -> str | None:
-        """Return a user whose first taker can be served, or has given up."""
+        """Return a user whose first waiting call can be served or was cancelled."""
         for user, queue in self._waiters.items():
             size, waiter = queue[0]
             if waiter.done() or (self._may_go(user) and self._has_room(size, user)):

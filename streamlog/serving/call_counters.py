@@ -15,10 +15,10 @@ class MethodCounters:
 
     begun: int = 0
     open: int = 0
-    """Calls, or streams, that have not ended."""
+    """The number of calls or streams that have not ended."""
     ended: int = 0
     ended_ms: float = 0.0
-    """Sum of the durations of calls that ended."""
+    """The total duration of the calls that have ended."""
 
 
 class CountedCall:

@@ -17,9 +17,10 @@ from streamlog.model.errors import StreamlogError
 async def run_duplex(
     reader: Coroutine[Any, Any, None], writer: Coroutine[Any, Any, None], *, drain: bool
 ) -> None:
-    """Run both until either ends. With `drain`, wait for the writer after the reader has ended.
+    """Run a stream's reader and writer until either ends.
 
-    A StreamlogError from either is raised as CallFailed. Other exceptions pass through.
+    With `drain`, also wait for the writer after the reader has ended. A StreamlogError from either is
+    raised as CallFailed. Other exceptions pass through.
     """
     loop = asyncio.get_running_loop()
     reading, writing = loop.create_task(reader), loop.create_task(writer)

@@ -26,7 +26,7 @@ MessageT = TypeVar("MessageT", bound=Message)
 
 
 def to_streamlog_error(error: BaseException) -> StreamlogError:
-    """Return the error with a stable reason. An unexpected one is logged, as INTERNAL_ERROR."""
+    """Convert any exception to a StreamlogError. An unexpected one is logged, and is INTERNAL_ERROR."""
     match error:
         case StreamlogError():
             return error
@@ -94,7 +94,7 @@ def to_proto(error: StreamlogError) -> error_pb2.Error:
 
 
 def from_proto(error: error_pb2.Error) -> StreamlogError:
-    """Undo `to_proto` for an error that another node has sent."""
+    """Convert an error that another node has sent to a StreamlogError."""
     values, after_ms = dict(sorted(error.metadata.items())), error.retry_after_ms
     return StreamlogError(Reason[error.reason], error.message, values, retry_after_ms=after_ms)
 

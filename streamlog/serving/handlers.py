@@ -20,7 +20,7 @@ RequestT = TypeVar("RequestT", bound=Message)
 
 
 class Handlers:
-    """Makes the handlers of one node, and opens and closes them together.
+    """Wraps a node's service methods as gRPC handlers, and decides when they all accept calls.
 
     The listener is up before the node has joined its cluster, because nodes find each other through
     it. Until `open`, calls end with METADATA_UNAVAILABLE, which clients retry.

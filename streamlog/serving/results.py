@@ -31,7 +31,7 @@ class Results(Generic[ResultT]):
     """
 
     def __init__(self, stream: ServerStream, response: Callable[..., Message]) -> None:
-        """Take `response`, the class of the response messages, which has a field `results`."""
+        """Create the sender. `response` is the stream's response class, which has a field `results`."""
         self._stream, self._response = stream, response
         self._loop = asyncio.get_running_loop()
         self._waiting: list[ResultT] = []
@@ -39,7 +39,7 @@ class Results(Generic[ResultT]):
         self._sender: asyncio.Task[None] | None = None
         self._sent = Wakeup()
         self._call: asyncio.Timeout | None = None
-        """Set during the call. A failed sender makes it expire, which interrupts the reader."""
+        """A timeout around the call. A failed sender makes it expire, which interrupts the reader."""
         self._failure: Exception | None = None
 
     async def serve(self, reader: Awaitable[None]) -> None:

@@ -38,7 +38,7 @@ _ACK_PAYLOAD: Final = Struct(">4xQB")
 
 
 class Channel:
-    """One open channel. Its methods for frames raise AmqpError and StreamlogError."""
+    """One open AMQP 0-9-1 channel. The methods that handle frames raise AmqpError and StreamlogError."""
 
     def __init__(self, number: int, client: Client) -> None:
         self._number, self._client = number, client
@@ -52,7 +52,7 @@ class Channel:
         self.is_closing = False
 
     def take(self, kind: int, payload: bytes) -> bool:
-        """Handle a frame that needs no waiting. Return False for a method that does."""
+        """Handle a frame without waiting, if possible. Return False for a method that needs `handle`."""
         publishing = self._publishing
         if self.is_closing:
             return kind != METHOD
@@ -80,7 +80,7 @@ class Channel:
         return True
 
     async def handle(self, method: str, given: dict[str, Any]) -> None:
-        """Run and answer a method that `take` has left."""
+        """Run and answer an AMQP method that may have to wait, which `take` does not handle."""
         self._consuming.flush()
         await self._core.publisher.until_stored()
         nowait = given.pop("nowait", method == "basic.recover-async")
@@ -156,6 +156,7 @@ class Channel:
             consumer.start(prefetch_count)
 
     def _select(self, *, is_transactional: bool) -> None:
+        """Handle `tx.select` or `confirm.select`. A channel cannot switch between the two modes."""
         publishing, consuming = self._publishing, self._consuming
         if publishing.has_confirms if is_transactional else consuming.is_transactional:
             change = "confirm to tx" if is_transactional else "tx to confirm"
@@ -180,7 +181,10 @@ class Channel:
             self._publishing.discard()
 
     def _send_cancels(self) -> None:
-        """Notify the client, but not before `queue.delete-ok`, or py-amqp's deletion would raise."""
+        """Send `basic.cancel` for each consumer that the node has cancelled.
+
+        During `queue.delete` this waits for `delete-ok`, or py-amqp's deletion would raise an error.
+        """
         nowait = True
         while self._cancelled and not self._is_deleting:
             self._send("basic.cancel", self._cancelled.pop(), nowait)
@@ -197,7 +201,7 @@ class Channel:
         self.is_closing = True
 
     def release(self) -> None:
-        """Release all that the channel holds. This may be repeated."""
+        """Drop the channel's unfinished messages, and close the core's channel. This may be repeated."""
         self._consuming.flush()
         self._publishing.discard()
         self._core.close()

@@ -1,4 +1,4 @@
-"""Defines what the channels of an open connection know about it."""
+"""Defines the state of an open AMQP 0-9-1 connection that its channels share."""
 
 from __future__ import annotations
 
@@ -22,8 +22,8 @@ class Client:
     output: Output
     holding: Holding
     user: str
-    """The name that the property `user_id` must have."""
+    """The logged-in user. A message's property `user_id`, if set, must have this name."""
 
     def send(self, channel: int, name: str, *arguments: object) -> None:
-        """Send a method."""
+        """Send the frame of an AMQP method on a channel."""
         self.output.add(method_frame(channel, name, *arguments))

@@ -23,21 +23,24 @@ _TAG_AND_FLAG: Final = Struct(">Q?")
 
 
 class Consuming:
-    """The consuming side of a channel."""
+    """Sends the deliveries of one channel, and collects their acknowledgements and rejections."""
 
     def __init__(self, number: int, client: Client, core: session.Channel) -> None:
         self._number, self._client, self._core = number, client, core
         self._loop = asyncio.get_running_loop()
         self.is_transactional = False
         self._outcomes: dict[int, Outcome] = {}
-        """The outcomes that the core gets at the end of this turn, or of the transaction."""
+        """Outcomes by delivery tag, kept until the end of this event loop turn or of the transaction."""
         self._settled_through = 0
-        """The client has settled every delivery up to and including this one."""
+        """The client has settled every delivery up to and including this delivery tag."""
 
     def deliver(
         self, consumer_tag: str, first: int, records: Sequence[Record], *, redelivered: bool
     ) -> None:
-        """Send `basic.deliver` for each record. This strips the records, to use them as keys."""
+        """Send `basic.deliver` for each record, with delivery tags that begin at `first`.
+
+        This clears each record's value and times, so that the rest can serve as a cache key.
+        """
         channel, frame_bytes = self._number, self._client.terms.frame_bytes_max
         cache, start = self._client.shared.deliveries, _DELIVER + encode_field("s", consumer_tag)
         size, parts = len(start) + _TAG_AND_FLAG.size, list[bytes]()
@@ -69,7 +72,10 @@ class Consuming:
         )
 
     def settle(self, tag: int, outcome: Outcome, *, multiple: bool) -> None:
-        """Note an outcome. With `multiple`, the tag 0 means all deliveries. Raises AmqpError."""
+        """Record the client's ack, nack or reject of a delivery tag. Raises AmqpError.
+
+        With `multiple` it covers the earlier deliveries too, and the tag 0 means all deliveries.
+        """
         outcomes, unsettled = self._outcomes, self._core.unsettled
         if multiple and not tag:
             tag = next(reversed(unsettled), 0)
@@ -88,7 +94,7 @@ class Consuming:
         self._settled_through = max(tag, self._settled_through)
 
     def flush(self) -> None:
-        """Pass the outcomes to the core, unless they belong to a transaction."""
+        """Pass the collected outcomes to the messaging core, unless they belong to a transaction."""
         if self.is_transactional:
             return
         outcomes, self._outcomes = self._outcomes, {}
@@ -108,6 +114,7 @@ class Consuming:
 
 
 def _encoded(record: Record) -> tuple[bytes, bytes]:
+    """Return a record's encoded exchange and routing key, and its encoded properties."""
     envelope = Envelope.of(record)
     address = encode_field("s", envelope.exchange) + encode_field("s", envelope.routing_key)
     return address, encode_properties(envelope)

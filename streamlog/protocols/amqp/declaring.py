@@ -1,4 +1,4 @@
-"""Translates the methods of the classes `exchange` and `queue` into calls of the session."""
+"""Translates the AMQP methods `exchange.*` and `queue.*` into calls of the messaging session."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ class Declaring:
         return name or self._last_queue
 
     async def handle(self, method: str, given: dict[str, Any]) -> tuple[object, ...]:
-        """Run a method, and return the arguments of its answer."""
+        """Run an `exchange.*` or `queue.*` method, and return the arguments of its `-ok` response."""
         for name in ("queue", "exchange", "source", "destination"):
             if name in given:  # RabbitMQ removes these characters too.
                 given[name] = given[name].replace("\n", "").replace("\r", "")

@@ -45,7 +45,7 @@ class Dispatcher:
         self._stream, self.client, self._login = stream, client, login
         self._channels: dict[int, Channel] = {}
         self._blocked_sweeps: int | None = None
-        """How many sweeps a publish has waited for, or None if none is waiting."""
+        """How many periodic connection checks a blocked publish has waited through, or None."""
         self._has_told_blocked = False
         self.failed_method_id = 0
 
@@ -55,7 +55,10 @@ class Dispatcher:
             self._remove(number)
 
     def tell_if_blocked(self) -> None:
-        """Send `connection.blocked` if a publish has waited for about a second. Sweeps call this."""
+        """Send `connection.blocked` if a publish has waited for about a second.
+
+        The periodic sweep over all connections calls this.
+        """
         if self._blocked_sweeps is not None:
             self._blocked_sweeps += 1
             if self._blocked_sweeps == 3 and self.client.terms.takes_blocked:
@@ -64,7 +67,7 @@ class Dispatcher:
                 self.client.send(0, "connection.blocked", why)
 
     async def take_all(self, data: bytes) -> int:
-        """Consume the whole frames of the data, and return how many bytes the next one needs."""
+        """Handle all complete frames in the data, and return how many bytes the next frame needs."""
         channels, size_max = self._channels, self.client.terms.frame_bytes_max
         unpack, end, wanted = FRAME_START.unpack_from, len(data), FRAME_START.size
         at, work, may_publish = 0, 0, False
@@ -96,6 +99,7 @@ class Dispatcher:
         return wanted
 
     def _refuse(self, channel: Channel | None, error: AmqpError, kind: int, payload: bytes) -> None:
+        """Close the channel for an error, or raise the error if it must close the whole connection."""
         method_id = int.from_bytes(payload[:4]) if kind == METHOD else METHODS["basic.publish"].id
         if channel is None or not error.closes_only_channel:
             self.failed_method_id = method_id

@@ -58,10 +58,10 @@ class AmqpError(Refusal):
 
     @classmethod
     def of(cls, error: AmqpError | StreamlogError) -> AmqpError:
-        """Translate a refusal of the core.
+        """Convert an error of the messaging core to an AmqpError.
 
         A temporary failure closes the connection with 320, because clients reconnect after that
-        code, but give up after an error of a channel.
+        code, but give up after a channel error.
         """
         if isinstance(error, AmqpError):
             return error

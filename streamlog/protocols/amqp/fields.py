@@ -51,7 +51,7 @@ class Reader:
         self._data, self._at, self._depth = data, 0, depth
 
     def field(self, kind: str) -> Any:
-        """Return the next field."""
+        """Decode the next field. The module's docstring lists the kinds."""
         if kind == "s":
             return self._take(self._take(1)[0]).decode("utf-8", _KEEP_INVALID)
         if kind == "S":
@@ -61,9 +61,9 @@ class Reader:
         return int.from_bytes(self._take(_WIDTHS[kind]))
 
     def table(self) -> Table:
-        """Return the rest of the data as the pairs of a table.
+        """Decode the rest of the data as the name-value pairs of a field table.
 
-        Most headers have text or null as their value, so those are decoded without further calls.
+        Most headers have text or null as their value, so these two are decoded without further calls.
         """
         table: Table = {}
         data, at, end = self._data, self._at, len(self._data)
@@ -137,7 +137,10 @@ def _too_long() -> AmqpError:
 
 
 def encode_field(kind: str, value: Any) -> bytes:
-    """Encode a field. Text is cut off at 255 bytes, which only another protocol's can exceed."""
+    """Encode a field of the given kind.
+
+    A short string is cut off at 255 bytes. Only a message from another protocol can have a longer one.
+    """
     if kind == "s":
         data = value.encode("utf-8", _KEEP_INVALID)[:255]
         return b"%c%b" % (len(data), data)

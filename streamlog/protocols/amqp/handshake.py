@@ -56,17 +56,19 @@ _OTHER_PROTOCOLS: Final = {
 
 @dataclass(frozen=True, slots=True)
 class Terms:
-    """The limits that the client has chosen, and its description of itself."""
+    """The result of the handshake: the negotiated limits, and the client's name and capabilities."""
 
     channels_max: int
     frame_bytes_max: int
     heartbeat_s: int
-    """The timeout. Each side sends something twice in this time, and 0 turns heartbeats off."""
+    """The heartbeat timeout. Each side sends something twice in this time. 0 turns heartbeats off."""
     virtual_host: str
     name: str
     software: str
     takes_cancel: bool
+    """Whether the client has the capability `consumer_cancel_notify`."""
     takes_blocked: bool
+    """Whether the client has the capability `connection.blocked`."""
 
 
 async def shake_hands(stream: ByteStream, login: Login) -> Terms:
@@ -103,6 +105,7 @@ def _text(client: Table, key: str) -> str:
 
 
 def _chosen(tune: dict[str, int], name: str, low: int, high: int) -> int:
+    """Return a limit that the client chose in `tune-ok`, where 0 means `high`. Raises AmqpError."""
     if not low <= (value := tune[name] or high) <= high:
         raise AmqpError(Code.NOT_ALLOWED, f"{name} is {value}, and must be from {low} to {high}")
     return value

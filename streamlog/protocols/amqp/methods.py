@@ -101,14 +101,18 @@ _TABLE: Final = (
     (90, 30, "tx.rollback", ""),
     (90, 31, "tx.rollback-ok", ""),
 )
-"""An argument is NAME:KIND, with the kinds of `fields`, or only NAME for a bit. `_` is reserved."""
+"""The class id, method id, name and arguments of each AMQP method.
+
+An argument is NAME:KIND, with the kinds that the module `fields` lists, or only NAME for a bit.
+The name `_` marks a reserved argument.
+"""
 # fmt: on
 _RESERVED: Final = {"H": 0, "s": "", "S": b"", "": False}
 
 
 @dataclass(frozen=True, slots=True)
 class Method:
-    """One row of the table of methods."""
+    """The definition of one AMQP method, such as `basic.publish`."""
 
     name: str
     id: int

@@ -27,11 +27,14 @@ from streamlog.protocols.messaging.replies import reply_target
 from streamlog.protocols.messaging.transaction import Transaction
 
 SMALL_HEADER_BYTES: Final = 600
-"""A larger header frame counts against the connection's memory."""
+"""A header frame above this size counts against the connection's memory limit."""
 
 
 class Publishing:
-    """The publishing side of a channel. Its methods raise AmqpError and StreamlogError."""
+    """Assembles, publishes and confirms the messages of one channel.
+
+    Its methods raise AmqpError and StreamlogError.
+    """
 
     def __init__(self, number: int, client: Client, core: session.Channel) -> None:
         self._number, self._client, self._core, self._shared = number, client, core, client.shared
@@ -40,13 +43,13 @@ class Publishing:
         self._target: Target = "", "", False
         self._properties, self._body, self._size = b"", bytearray(), 0
         self._message_bytes = 0
-        """The bytes of the `Holding` that the message under way uses."""
+        """The bytes that the partly received message has reserved in the connection's `Holding`."""
         self.transaction: Transaction | None = None
         self.has_confirms, self._before_confirms = False, 0
         self._unconfirmed: OrderedDict[int, None] = OrderedDict()
 
     def begin(self, payload: bytes) -> None:
-        """Take the payload of `basic.publish`."""
+        """Begin a message, given the payload of its `basic.publish` frame."""
         if (target := self._shared.targets.get(payload)) is None:
             exchange, routing_key, mandatory, immediate = decode_method(payload)[1].values()
             if immediate:
@@ -56,7 +59,7 @@ class Publishing:
         self._target, self.expected = target, HEADER
 
     def header(self, payload: bytes) -> None:
-        """Take the payload of a header frame."""
+        """Store the body size and the properties from the payload of a header frame."""
         if len(payload) < HEADER_START.size:
             raise AmqpError(Code.FRAME_ERROR, f"a content header has only {len(payload)} bytes")
         class_id, size = HEADER_START.unpack_from(payload)
@@ -73,7 +76,7 @@ class Publishing:
             self.body(b"")
 
     def body(self, payload: bytes) -> None:
-        """Take the payload of a body frame."""
+        """Add the payload of a body frame to the message, and publish the message once it is complete."""
         if len(payload) != self._size or self._body:
             self._hold(len(payload))
             self._body += payload
@@ -130,12 +133,12 @@ class Publishing:
         )
 
     def select_confirms(self) -> None:
-        """Confirm all later messages. The earlier ones must have been stored."""
+        """Turn on publisher confirms for all later messages. The earlier ones must have been stored."""
         if not self.has_confirms:
             self.has_confirms, self._before_confirms = True, self._core.publisher.published
 
     def confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
-        """Tell the client the outcome of messages, in one frame if no earlier one is waiting."""
+        """Send acks or nacks for published messages, in one frame if no earlier one is unconfirmed."""
         if not self.has_confirms:
             return
         multiple = len(numbers) > 1 and numbers.start == next(iter(self._unconfirmed))
@@ -149,7 +152,7 @@ class Publishing:
             self._client.send(self._number, *answer)
 
     def discard(self) -> None:
-        """Drop the message under way, and the messages of the transaction."""
+        """Drop the partly received message, and the messages of the open transaction."""
         self._release_message()
         if self.transaction:
             self.transaction.discard()

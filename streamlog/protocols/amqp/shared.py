@@ -27,5 +27,5 @@ class Shared:
     targets: Cache[bytes, Target] = field(default_factory=Cache)
     envelopes: Cache[tuple[Target, bytes], Envelope] = field(default_factory=Cache)
     deliveries: Cache[bytes, tuple[bytes, bytes]] = field(default_factory=Cache)
-    """The encoded exchange and routing key, and the properties, of a record without its value."""
+    """Maps a serialized record without its value to its encoded routing fields and properties."""
     channels: Shares = field(default_factory=lambda: Shares(NODE_CHANNELS_MAX))

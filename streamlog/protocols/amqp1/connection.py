@@ -38,13 +38,13 @@ IDLE_MS: Final = 60_000
 """The node closes a connection that is silent for this long. It announces half of this time."""
 _SOLE: Final = "sole-connection-for-container"
 _GENERATED_ID: Final = re.compile(r"ID:[0-9a-f-]{36}:\d+")
-"""Qpid JMS makes up such an id if the application sets none. It is unique without being claimed."""
+"""Matches the client ids that Qpid JMS generates. They are unique, so they need not be claimed."""
 
 _LOG = logging.getLogger(__name__)
 
 
 def details_of(protocol: str, opening: Composite) -> dict[str, str]:
-    """Return the description that operators see of a connection."""
+    """Return the protocol, name and client software of a connection, as shown to operators."""
     told = opening.properties or {}
     software = f"{told.get('product', '')} {told.get('version', '')}".strip()[:200]
     return {"protocol": protocol, "name": opening.container_id, "client": software}
@@ -63,6 +63,7 @@ class Amqp1Connection(Connection[Amqp1Error]):
         self._stage: Literal["header", "sasl", "opening", "open"] = "header"
         self._sessions: dict[int, AmqpSession] = {}
         self._owing: dict[AmqpSession, None] = {}
+        """The sessions that still have to answer a disposition of the client."""
         self._transactions, self._heartbeat_ms = Transactions(), 0
         self._idle_ms = IDLE_MS
 
@@ -118,7 +119,7 @@ class Amqp1Connection(Connection[Amqp1Error]):
             await link.finish(is_closed=False)
 
     def _next_size(self) -> int:
-        """Return the size of the next frame, or that of a frame's start if that has not arrived."""
+        """Return the size of the next frame, or 8 (the size of its header) if that has not arrived."""
         buffer = self._stream.buffer
         if (
             not 8
@@ -144,7 +145,7 @@ class Amqp1Connection(Connection[Amqp1Error]):
     # The handshake.
 
     async def _shake_hands(self) -> Composite:
-        """Log the client in, and return its open."""
+        """Exchange protocol headers, log the client in, and return its `open` frame."""
         if has_sasl := self._stream.buffer.startswith(frames.SASL_HEADER):
             self._output.add(self._take(8))
             self._stage = "sasl"
@@ -218,7 +219,7 @@ class Amqp1Connection(Connection[Amqp1Error]):
         return client
 
     async def _enter(self, client: Client, frame: Composite) -> None:
-        """Give the client its session of the core."""
+        """Open the messaging session for the client, and claim its container id if it asks for that."""
         client.session = await self._enter_virtual_host(frame)
         client.endpoints = endpoints = Endpoints(client.session)
         client.container_id = client.container_id or f"{client.session.id:x}"
@@ -248,7 +249,7 @@ class Amqp1Connection(Connection[Amqp1Error]):
             properties={Symbol(name): each for name, each in properties.items()},
         )
 
-    # The end.
+    # Closing the connection.
 
     def _refusal_of(self, error: StreamlogError) -> Amqp1Error:
         return Amqp1Error.of(error)

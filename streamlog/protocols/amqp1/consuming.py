@@ -26,7 +26,7 @@ from streamlog.protocols.amqp1.window import FRAME_WORK, Window
 from streamlog.v1.record_pb2 import Record
 
 WAITING_BYTES_MAX: Final = 1 << 20
-"""A link takes no more from its queue while this much waits to be written."""
+"""A link takes no more messages from its queue while this many bytes wait to be written."""
 UNDELIVERABLE_MAX: Final = 1_000
 _SELECTOR: Final = (0x468C_0000_0004, "apache.org:selector-filter:string")
 _NO_LOCAL: Final = (0x468C_0000_0003, "apache.org:no-local-filter:list")
@@ -38,7 +38,7 @@ _VERDICTS: Final[dict[str, Verdict]] = {
 
 
 def verdict_of(state: Composite | None) -> Verdict | None:
-    """Return the meaning of a delivery's state, or None if it is not an outcome."""
+    """Translate a delivery state into the core's outcome. Return None if it is not an outcome."""
     if state is None or state.kind != "modified":
         return _VERDICTS.get(state.kind) if state else None
     if state.undeliverable_here:
@@ -56,7 +56,7 @@ class Sent(NamedTuple):
 
 
 class Consumer(Link):
-    """A link on which the node sends. It is the listener of its channel."""
+    """A link on which the node sends messages to the client. It listens to its own core channel."""
 
     tag: bytes | None = None
 
@@ -65,7 +65,7 @@ class Consumer(Link):
         self.channel, self.unsettled = self.client.session.channel(self), unsettled
         """The unsettled deliveries of the whole session, by their ids."""
         self.transacted: set[int] = set()
-        """The numbers that open transactions have settled. They keep the channel open."""
+        """The numbers of the deliveries settled in open transactions. They keep the channel open."""
         self._ids: dict[int, int] = {}
         self._consumer: Subscription | None = None
         self._interest = Interest()
@@ -114,7 +114,10 @@ class Consumer(Link):
         return interest
 
     def _named(self, interest: Interest, link_name: str, source: Composite) -> Interest:
-        """Name a subscription after its link. Links that share one add a suffix after a bar."""
+        """Name a durable or shared subscription after its link.
+
+        Links that share a subscription add a suffix after "|", which is not part of the name.
+        """
         if not ((is_shared := "shared" in source.capabilities) or source.durable):
             return interest
         check_name("subscription", name := link_name.partition("|")[0] if is_shared else link_name)
@@ -162,6 +165,7 @@ class Consumer(Link):
                 self._send_flow(drain=True)
 
     def _return_waiting(self, kept: int) -> None:
+        """Return the newest unsent messages to their queue, so that at most `kept` remain."""
         returned = [self._waiting.pop() for _ in range(len(self._waiting) - kept)]
         self._count_waiting(-sum(each[3] for each in returned))
         self._settle([each[0] for each in reversed(returned)], "unseen")
@@ -208,7 +212,7 @@ class Consumer(Link):
     # Settlements.
 
     def expect(self, sent: Sent) -> None:
-        """Wait for the client to settle a delivery."""
+        """Record a delivery as unsettled, until the client settles it."""
         self.unsettled[sent.delivery_id], self._ids[sent.number] = sent, sent.delivery_id
 
     def settle(self, deliveries: list[Sent], verdict: Verdict | None) -> None:

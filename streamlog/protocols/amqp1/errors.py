@@ -71,7 +71,7 @@ class Amqp1Error(Refusal):
 
     @classmethod
     def of(cls, error: Amqp1Error | StreamlogError) -> Amqp1Error:
-        """Translate a refusal of the core. The result has no traceback, so it may be kept."""
+        """Convert an error to a new Amqp1Error. The result has no traceback, so it is cheap to keep."""
         if isinstance(error, Amqp1Error):
             return cls(error.code, str(error), error.field)
         info = error.reason.info
@@ -94,5 +94,5 @@ def unsupported(why: str) -> Amqp1Error:
 
 
 def exceeded(limit: int, things: str) -> Amqp1Error:
-    """Return the error for a limit on the number of something."""
+    """Return the error for an exceeded limit. `things` names what the limit counts."""
     return Amqp1Error(Condition.RESOURCE_LIMIT_EXCEEDED, f"the limit is {limit:,} {things}")

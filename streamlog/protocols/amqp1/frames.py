@@ -40,7 +40,10 @@ _TYPES: Final[dict[str, type]] = {
     "T": NUMBERS["timestamp"], "?": bool, "s": str, "y": Symbol, "b": bytes, "m": dict,
     "Y": Array, "C": Described, "*": object,
 }  # fmt: skip
-"""In the table below, Y stands for any number of symbols, C for a composite, and ! for mandatory."""
+"""The Python type for each letter in `_COMPOSITES`.
+
+Y stands for any number of symbols, and C for a composite. A trailing ! marks a mandatory field.
+"""
 _TERMINUS: Final = "address:s durable:I expiry_policy:y timeout:I dynamic:? node_properties:m"
 _OFFERS: Final = "offered:Y desired:Y properties:m"
 _COMPOSITES: Final = {
@@ -86,12 +89,17 @@ _COMPOSITES: Final = {
 
 
 class Composite(SimpleNamespace):
-    """A decoded composite, with an attribute for each field. An absent field is None or ()."""
+    """A decoded AMQP 1.0 composite, such as a performative, with an attribute for each field.
+
+    An absent field is None, or () if it holds symbols.
+    """
 
     kind: str
 
 
 class _Layout:
+    """The descriptor code, name and fields of one composite type, parsed from `_COMPOSITES`."""
+
     def __init__(self, code: int, text: str) -> None:
         self.code, (self.kind, *words) = code, text.split()
         given = dict(each.split(":") for each in words)
@@ -108,7 +116,7 @@ _BY_DESCRIPTOR: Final = {
 
 
 def parse(value: Any) -> Composite:
-    """Check the types of a composite's fields, and name them. Raises Amqp1Error."""
+    """Convert a decoded described list to a `Composite`, and check its fields. Raises Amqp1Error."""
     is_described = type(value) is Described and isinstance(value.descriptor, (int, str))
     layout = _BY_DESCRIPTOR.get(value.descriptor) if is_described else None
     if layout is None or type(value.value) is not list:
@@ -132,7 +140,7 @@ def parse(value: Any) -> Composite:
 
 
 def compose(kind: str, /, **given: Any) -> Described:
-    """Return a composite for `encode`. Each field is converted to its type."""
+    """Build a composite that `encode` accepts. Each field is converted to its AMQP type."""
     layout, values = _BY_KIND[kind], list[Any]()
     for name, form in layout.fields:
         if not given:
@@ -147,7 +155,7 @@ def compose(kind: str, /, **given: Any) -> Described:
 
 
 def compose_error(error: Amqp1Error) -> Described:
-    """Return an error, which is shortened to fit into the smallest frame."""
+    """Build an `error` composite, with a description short enough to fit into the smallest frame."""
     text = str(error).encode(errors="replace")[:380].decode(errors="ignore")
     info = {Symbol("invalid-field"): Symbol(error.field)} if error.field else None
     return compose("error", condition=error.code.value, description=text, info=info)
@@ -160,7 +168,7 @@ def encode_frame(channel: int, kind: str, payload: bytes = b"", /, **fields: Any
 
 
 def encode_full_frame(channel: int, kind: str, payload: bytes = b"", /, **fields: Any) -> bytes:
-    """Return a frame that includes its trailing null fields, which some clients cannot do without."""
+    """Encode a frame including its trailing null fields, which some clients require."""
     return encode_frame(channel, kind, payload, **{_BY_KIND[kind].fields[-1][0]: None} | fields)
 
 

@@ -35,7 +35,10 @@ class NoListener:
 
 
 class Link(ABC):
-    """One link. Its coroutines raise Amqp1Error and StreamlogError, which end only the link."""
+    """The base class of AMQP 1.0 links.
+
+    Its coroutines raise Amqp1Error and StreamlogError, which end only the link.
+    """
 
     def __init__(self, window: Window, handle: int) -> None:
         self.window, self.client, self.handle = window, window.client, handle
@@ -60,7 +63,7 @@ class Link(ABC):
 
     @abstractmethod
     async def _open(self, attach: Composite) -> dict[str, Any]:
-        """Find the destination, and return the fields of the answer that describe it."""
+        """Resolve the link's address, and return the fields of the node's `attach` that describe it."""
 
     @abstractmethod
     async def flow(self, frame: Composite) -> None:
@@ -72,7 +75,10 @@ class Link(ABC):
         self.is_ended = True
 
     async def finish(self, *, is_closed: bool) -> None:
-        """Wait until all that the released link did is committed, and delete what ends with it."""
+        """Wait until the released link's work is committed, and delete what must not outlive the link.
+
+        That is its temporary queue or, if the client closed the link, its durable subscription.
+        """
         del is_closed
         if self._temporary:
             await self.client.session.delete_queue(self._temporary)
@@ -117,7 +123,7 @@ class Link(ABC):
 
 
 class Incoming(Link):
-    """A link on which the client sends."""
+    """A link on which the client sends. It assembles each message from its transfer frames."""
 
     bytes_max = BODY_BYTES_MAX
 
@@ -169,6 +175,7 @@ class Incoming(Link):
                 self._refuse(first, Amqp1Error.of(error))
 
     def _keep(self, piece: bytes) -> None:
+        """Buffer a piece of a message. If the message is too large, refuse it and drop its pieces."""
         if self._refusal:
             return
         try:
@@ -187,16 +194,16 @@ class Incoming(Link):
 
     @abstractmethod
     async def _receive(self, transfer: Composite, data: bytes) -> None:
-        """Handle a whole message. An error rejects it."""
+        """Handle a completely received message. If this raises an error, the message is rejected."""
 
     def answer(self, first: int, last: int, state: Described) -> None:
-        """Report the outcome of a range of deliveries."""
+        """Send a disposition with the outcome of the deliveries from `first` to `last`, inclusive."""
         if not self.is_ended:
             fields = {"first": first, "last": last, "settled": self._settles_first, "state": state}
             self.window.send("disposition", is_receiver=True, **fields)
 
     def reject(self, delivery_id: int | None, error: Amqp1Error | StreamlogError) -> None:
-        """Reject a delivery. If the client expects no outcome, only ending the link can tell it."""
+        """Reject a delivery. For a pre-settled one, end the link, which is the only way to report it."""
         refusal = Amqp1Error.of(error)
         if delivery_id is None or refusal.code is Condition.CONNECTION_FORCED:
             self.failed(refusal)
@@ -216,7 +223,7 @@ class Incoming(Link):
 
 
 def _essentials(transfer: Composite) -> Composite:
-    """Drop the fields that may be large from a transfer that is kept until its message is whole."""
+    """Drop the possibly large fields of a first transfer, which is kept until its message is complete."""
     txn_id = getattr(transfer.state, "txn_id", None)
     transfer.delivery_tag = None
     transfer.state = None if txn_id is None else Composite(txn_id=txn_id[:32])

@@ -41,7 +41,7 @@ ORIGINAL: Final = b"amqp1:"
 TEXT: Final = b"text:"
 DESTINATION_TYPE, _REPLY_TYPE = Symbol("x-opt-jms-dest"), Symbol("x-opt-jms-reply-to")
 TOPIC_TYPES: Final = (1, 3)
-"""The values of those annotations for a topic and for a temporary topic."""
+"""The values of the JMS destination type annotations that mean a topic or a temporary topic."""
 _CORRELATION: Final = "x-correlation-id"
 _RESERVED: Final = ("CC", "BCC", "x-delay")
 _SCHEDULES: Final = ("AMQ_SCHEDULED_CRON", "AMQ_SCHEDULED_REPEAT")
@@ -54,7 +54,7 @@ _TEXTS: Final = {
 
 
 def stored_form(data: bytes, message: Sections, to: Address, now_ms: int) -> tuple[Envelope, bytes]:
-    """Return the envelope and the value of a message. Raises Amqp1Error and StreamlogError."""
+    """Convert a message to the core's envelope and record value. Raises Amqp1Error and StreamlogError."""
     given, properties = message.properties, _times_of(message, now_ms)
     headers = headers_of(message.maps.get(APPLICATION, {}))
     for field, value in vars(given).items():
@@ -79,6 +79,7 @@ def headers_of(own: dict[Any, Any]) -> Table:
 
 
 def _times_of(message: Sections, now_ms: int) -> dict[str, Any]:
+    """Return the envelope properties for a message's delivery delay, expiration and creation time."""
     given, found = message.properties, dict[str, Any]()
     notes, own = message.maps.get(ANNOTATIONS, {}), message.maps.get(APPLICATION, {})
     for name in filter(own.get, _SCHEDULES):
@@ -107,7 +108,10 @@ def _short_text(value: Any) -> str | None:
 
 
 def _header_name(name: Any) -> str:
-    """Rename a property that the cluster would act on, or that is too long for a header's name."""
+    """Return an application property's name as a header name.
+
+    A name that the cluster would act on, or that is too long, gets the prefix `x-amqp1-`.
+    """
     if not isinstance(name, str):
         raise malformed(f"the name of the application property {name!a:.40} is not a string")
     if name in _RESERVED or len(name.encode()) > TEXT_BYTES_MAX:
@@ -130,7 +134,10 @@ def _header_value(value: Any) -> Any:
 
 
 def _cut(data: bytes, message: Sections) -> tuple[bytes, bytes]:
-    """Return the message with lengths in place of its body's content, and that content."""
+    """Split a message into the envelope's `original` and the content of its body.
+
+    The original is the encoded message, with a length in place of each piece of content.
+    """
     pieces, contents, at, prefix = list[Any](), [], message.kept_at, ORIGINAL
     for start, value_at, content_at, end in message.body:
         if (code := data[value_at]) in STRING:
@@ -142,6 +149,7 @@ def _cut(data: bytes, message: Sections) -> tuple[bytes, bytes]:
 
 
 def _joined(original: bytes, body: bytes) -> bytes:
+    """Rebuild the encoded message from the two parts that `_cut` made. Raises Amqp1Error."""
     pieces, at = Reader(original, len(ORIGINAL)).value(), 0
     for index, each in enumerate(pieces if isinstance(pieces, list) else [None]):
         if isinstance(each, int) and each >= 0:
@@ -154,7 +162,7 @@ def _joined(original: bytes, body: bytes) -> bytes:
 
 
 def message_of(envelope: Envelope, body: bytes, failures: int) -> tuple[bytes, int | None]:
-    """Encode a message of any protocol. Also return the time at which it says that it expires."""
+    """Encode a stored message of any protocol for AMQP 1.0. Also return its absolute expiry time."""
     get = envelope.properties.get
     header = _header(get("delivery_mode"), get("priority"), get("expiration", ""), failures)
     if (original := original_of(envelope, body)) is None:
@@ -182,7 +190,10 @@ def _header(mode: int | None, priority: int | None, expiration: str, failures: i
 
 
 def _dead_letter(envelope: Envelope, message: Sections) -> bytes:
-    """Add the cause of death, and remove the expiry, for which a client would drop the letter."""
+    """Encode the sections before the body of a dead-lettered message.
+
+    This adds the cause of death, and removes the expiry time, or a client would drop the message.
+    """
     causes = {
         name: property_value(each)
         for name, each in (envelope.headers or {}).items()
@@ -195,7 +206,7 @@ def _dead_letter(envelope: Envelope, message: Sections) -> bytes:
 
 
 def converted_parts(envelope: Envelope) -> tuple[dict[Any, Any], dict[str, Any], dict[str, Any]]:
-    """Return the arguments of `head_of` for a message of another protocol."""
+    """Return the annotations, properties and application properties for another protocol's message."""
     properties, notes, byte = envelope.properties, {}, NUMBERS["int8"]
     own = {name: property_value(each) for name, each in (envelope.headers or {}).items()}
     fields = {field: properties[name] for field, name in _TEXTS.items() if name in properties}

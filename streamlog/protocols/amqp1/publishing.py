@@ -25,11 +25,11 @@ from streamlog.protocols.amqp1.window import Window
 
 
 class Confirms(NoListener):
-    """The listener of the channel on which a session publishes."""
+    """Listens to the channel on which a session publishes, and accepts or rejects each message."""
 
     def __init__(self) -> None:
         self.awaited: dict[int, tuple[Producer, int | None]] = {}
-        """The link of each message that is not stored yet, and its id if it needs an outcome."""
+        """The link of each message that is not stored yet, and its delivery id if it needs an outcome."""
 
     def confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
         accepted: list[tuple[Producer, int, int]] = []
@@ -46,7 +46,10 @@ class Confirms(NoListener):
 
 
 class Producer(Incoming):
-    """A link to one destination, or without an address to the destination that each message names."""
+    """A link on which the client publishes messages.
+
+    If the link has no address, each message names its own destination.
+    """
 
     def __init__(
         self,

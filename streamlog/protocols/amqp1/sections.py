@@ -21,7 +21,10 @@ _NO_HEADER, _NO_PROPERTIES = parse(compose("header")), parse(compose("properties
 
 
 class BodySection(NamedTuple):
-    """The positions of a section, of its value, of that value's content, and of their end."""
+    """The byte positions of one body section within an encoded message.
+
+    They mark the section's start, its value, the content after the value's code and size, and its end.
+    """
 
     start: int
     value_at: int
@@ -44,9 +47,9 @@ class Sections:
         self.maps: dict[int, dict[Any, Any]] = {}
         self.body: list[BodySection] = []
         self.kept_at = self.body_at = 0
-        """Where the sections begin that are passed on to consumers, and where the body begins."""
+        """`kept_at` is where the sections for consumers begin, and `body_at` is where the body begins."""
         self.late_hop_at = 0
-        """Where the delivery annotations begin if they come last. Nothing of them is read then."""
+        """Where the delivery annotations begin if they come last, or 0. They stay undecoded then."""
         reader, last, metadata_bytes = Reader(data), 0, 0
         while (start := reader.at) < len(data):
             reader.at += 1

@@ -24,13 +24,14 @@ LINKS_MAX: Final = 4_096
 def outcome_after(frame: Composite) -> Outcome:
     """Return the outcome of the deliveries that a detach, an end or a close leaves unsettled.
 
-    A client that leaves gracefully has settled what its application saw. The rest was prefetched.
+    A client that leaves gracefully has settled all that its application saw. The rest was only
+    prefetched, so it does not count as delivered.
     """
     return "requeued" if frame.error else "unseen"
 
 
 class AmqpSession:
-    """One session. An error that its methods raise ends the connection."""
+    """One AMQP 1.0 session with its links. An error that its methods raise ends the connection."""
 
     def __init__(
         self, client: Client, transactions: Transactions, channel: int, begin: Composite
@@ -42,7 +43,7 @@ class AmqpSession:
         self._unsettled: dict[int, Sent] = {}
         self._unflushed: dict[Consumer, None] = {}
         self.owed: list[Composite] = []
-        """The dispositions whose deliveries the client wants the node to settle first."""
+        """The client's unsettled dispositions. The node answers them once they are committed."""
         self._window.send(
             "begin",
             remote_channel=channel,
@@ -122,7 +123,7 @@ class AmqpSession:
         link.release(outcome_after(frame))
         del self._links[link.handle]
         self._client.links -= 1
-        try:  # A link that has failed must not take its durable subscription along.
+        try:  # A link that has failed must not delete its durable subscription.
             await link.finish(is_closed=is_owed and bool(frame.closed) and not frame.error)
         except REFUSALS as error:
             refusal = Amqp1Error.of(error)
@@ -149,6 +150,7 @@ class AmqpSession:
             self.owed.append(frame)
 
     def _take(self, first: int, last: int) -> list[Sent]:
+        """Remove and return the unsettled deliveries with ids from `first` to `last`, inclusive."""
         unsettled, span = self._unsettled, (last - first) & SERIAL_MASK
         if span > SERIAL_MASK // 2:
             raise Amqp1Error(

@@ -35,7 +35,7 @@ _CAPABILITIES: Final = [
 
 
 class Work:
-    """The messages and the outcomes of one transaction."""
+    """One open transaction: the messages that it sends, and the outcomes of the deliveries it settles."""
 
     def __init__(self, client: Client, channel: Channel) -> None:
         self._client, self.messages = client, Transaction(channel, client.holding)
@@ -49,7 +49,7 @@ class Work:
         self._outcomes.setdefault((link, verdict, is_settled), []).extend(deliveries)
 
     async def commit(self) -> None:
-        """Wait until the work has taken effect. Raises Amqp1Error."""
+        """Commit the transaction, and wait until it has taken effect. Raises Amqp1Error."""
         acknowledged = {link.channel: list[int]() for link, _, _ in self._outcomes}
         for (link, verdict, _), deliveries in self._outcomes.items():
             acknowledged[link.channel] += [
@@ -89,7 +89,7 @@ class Work:
             self._client.endpoints.require(each)
 
     def roll_back(self) -> None:
-        """Undo what is not committed. Deliveries that the client has not settled remain its own."""
+        """Undo whatever is not committed. Deliveries that the client has not settled stay with it."""
         self.messages.discard()
         outcomes, self._outcomes = self._outcomes, {}
         for (link, _, is_settled), deliveries in outcomes.items():
@@ -110,13 +110,16 @@ class Transactions(dict[bytes, Work]):
         raise Amqp1Error(Condition.UNKNOWN_TRANSACTION, f"transaction {txn_id!a:.60} is not open")
 
     def spoil(self, transfer: Composite, why: str) -> None:
-        """Prevent the commit of the transaction, if there is one, of a message that was dropped."""
+        """Mark the transaction of a refused message, if it has one, so that it can only roll back."""
         if work := self.get(getattr(transfer.state, "txn_id", b"")):
             work.failure = work.failure or f"a message of the transaction was refused: {why}"
 
 
 class Coordinator(Incoming):
-    """The link on which a client declares and discharges. Its end rolls its transactions back."""
+    """The link on which a client begins (declares) and ends (discharges) transactions.
+
+    When the link ends, its open transactions are rolled back.
+    """
 
     def __init__(
         self, window: Window, handle: int, channel: Channel, transactions: Transactions

@@ -27,26 +27,26 @@ VALUES_MAX: Final = 10_000
 
 
 class Symbol(str):
-    """A name from a fixed vocabulary."""
+    """An AMQP symbol, which is a name from a fixed vocabulary."""
 
     __slots__ = ()
 
 
 class Described(NamedTuple):
-    """A value with a number or a symbol that says what it means."""
+    """An AMQP described value, whose descriptor (a number or a symbol) gives its meaning."""
 
     descriptor: Any
     value: Any
 
 
 class Encoded(NamedTuple):
-    """A value that stays in its encoding, such as a decimal or a character."""
+    """A value that is passed on without being decoded, such as a decimal or a character."""
 
     data: bytes
 
 
 class Array(NamedTuple):
-    """The elements of an array without their descriptor, and the encoding of the whole."""
+    """An AMQP array: its decoded elements, without their descriptor, and its encoded bytes."""
 
     elements: list[Any]
     data: bytes
@@ -61,7 +61,7 @@ NUMBERS: Final[dict[str, type]] = {
     name: type(name, (float if "float" in name else int,), {"__slots__": ()})
     for name in _NUMBER_TYPES
 } | {"int64": int, "float64": float}
-"""The class of each type of number, by the name that the messaging core has for it."""
+"""The Python class of each AMQP number type, by the messaging core's name for that type."""
 _SHORT: Final = {"uint32": (0x52, "B"), "uint64": (0x53, "B"), "int32": (0x54, "b"), "int64": (0x55, "b")}  # fmt: skip
 _UNPACK: Final = {
     code: (NUMBERS[name], struct.Struct(f">{form}").unpack_from, struct.calcsize(f">{form}"))
@@ -99,7 +99,7 @@ class Reader:
             raise malformed("a string is not UTF-8, or a map has invalid keys") from None
 
     def skip(self) -> int:
-        """Pass the next value without looking inside, and return where its content begins."""
+        """Skip the next value without decoding it, and return the position of its content."""
         while self._data[self.at : self.at + 1] == b"\0":
             self.at += 1
             self._spend(1, 0)
@@ -108,6 +108,7 @@ class Reader:
         return self._pass(int.from_bytes(self._data[self.at - 1 : self.at]))
 
     def _pass(self, code: int) -> int:
+        """Move past a value whose type code has been read, and return where its content begins."""
         start = self.at
         if code >= 0xA0:
             start += 4 if code & 0x10 else 1
@@ -119,6 +120,7 @@ class Reader:
         return start
 
     def _spend(self, count: int, depth: int) -> None:
+        """Count decoded elements against the limits on their number and depth. Raises Amqp1Error."""
         self._room -= count
         if self._room < 0 or depth >= DEPTH_MAX:
             why = f"more elements than bytes, more than {VALUES_MAX:,}, or over {DEPTH_MAX} levels"

@@ -19,14 +19,14 @@ from streamlog.protocols.messaging.output import Output
 from streamlog.protocols.messaging.resources import Holding
 
 WINDOW_FRAMES: Final = (1 << 31) - 1
-"""The node's own window never closes. It slows a client down by not reading."""
+"""The size of the node's session window, which never closes. To slow a client, the node stops reading."""
 WORK_PER_TURN: Final = 64 << 10
 """A connection yields after this many bytes, and each frame counts as FRAME_WORK more."""
 FRAME_WORK: Final = 256
 _TRANSFER: Final = Struct(">IHH7sIBI2sIBBB")
-"""A frame up to its payload, with the fields from `handle` to `more`. The tag is the delivery id."""
+"""The layout of a transfer frame up to its payload. Its delivery tag is the delivery id."""
 _TAGGED_BYTES_MAX: Final = 80
-"""The longest frame up to its payload if the link chooses the tag."""
+"""The largest size of a transfer frame without its payload, if the link chooses the delivery tag."""
 
 
 @dataclass(slots=True)
@@ -35,7 +35,7 @@ class Client:
 
     session: Session = field(init=False)
     endpoints: Endpoints = field(init=False)
-    """The login sets these two. Before it, no link may exist that uses them."""
+    """`session` and `endpoints` are set at the login. No link that uses them may exist before then."""
     output: Output
     holding: Holding
     user: str
@@ -50,7 +50,7 @@ class Client:
     """The work that the client's frames have caused since the connection last yielded."""
 
     async def pace(self, size: int) -> None:
-        """Count the work on one of many messages, and let other tasks run if the turn is used up."""
+        """Count the work for one message of a batch, and yield to the event loop after WORK_PER_TURN."""
         self.work += FRAME_WORK + size
         if self.work >= WORK_PER_TURN:
             self.work = 0
@@ -66,14 +66,17 @@ class Sender(Protocol):
     """The tag of the message that was taken last, or None to use its delivery id."""
 
     def take(self, delivery_id: int) -> bytes | None:
-        """Return the next message, or None to give up the link's turns until it offers again."""
+        """Return the next encoded message. After None, the link is skipped until its next `offer`."""
 
     def sent(self) -> None:
-        """Take note that the whole message has been written."""
+        """Update the link after the last transfer frame of its message has been written."""
 
 
 class Window:
-    """The outgoing side of a session. It uses the channel and the handles that the client chose."""
+    """Writes one session's frames within the client's incoming window.
+
+    It uses the channel number and the link handles that the client chose.
+    """
 
     def __init__(self, client: Client, channel: int, begin: Composite) -> None:
         self.client, self._channel = client, channel
@@ -107,13 +110,13 @@ class Window:
         )
 
     def update(self, flow: Composite) -> None:
-        """Take the client's new window."""
+        """Apply the incoming window from a flow frame of the client, and resume writing."""
         under_way = (self._next_outgoing_id - (flow.next_incoming_id or 0)) & SERIAL_MASK
         self._room = max(0, flow.incoming_window - under_way)
         self._write_soon()
 
     def offer(self, sender: Sender) -> None:
-        """Let a link take turns with the others until it has no more messages."""
+        """Schedule a link that has messages. It takes turns with the other links until it has no more."""
         self._ready[sender] = None
         self._write_soon()
 
@@ -173,6 +176,7 @@ class Window:
         return len(piece)
 
     def _count_held(self) -> None:
+        """Count the messages that wait for a closed window against the connection's memory limit."""
         size = 0 if self._room else self.waiting_bytes + len(self._message)
         try:
             if size > self._held_bytes:

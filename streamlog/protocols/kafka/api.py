@@ -1,4 +1,4 @@
-"""Defines a Kafka API, and what its handler is built from, receives and returns."""
+"""Defines a Kafka API, the node's components that its handler uses, and its request and response."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ ProtobufT = TypeVar("ProtobufT", bound=Protobuf)
 
 
 class CloseConnection(Exception):
-    """Closes the connection, where the protocol has no other way to refuse. The text is logged."""
+    """Closes the connection where Kafka's protocol has no way to refuse. The error's text is logged."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,7 +66,7 @@ class Request(Generic[MessageT]):
     software: str
     """The name that the client library reported, or an empty string."""
     redirects: Redirects
-    """The connection's redirects to followers, for Fetch."""
+    """The connection's record of the Fetch requests that were redirected to followers."""
     share_consumer: ShareConsumer
     """The connection's share consumer, for the APIs of share groups."""
     reset_audit: ResetAudit
@@ -75,14 +75,14 @@ class Request(Generic[MessageT]):
     over_quota: StreamlogError | None = None
     """For Produce: the reason why none of its batches may be stored."""
     record_bytes_max: int | None = None
-    """For Fetch and ShareFetch: a quota's limit. With 0 the answer must have no records."""
+    """For Fetch and ShareFetch: the most record bytes that the quota allows. With 0, send no records."""
     connected_ms: float = 0.0
     """The monotonic time at which the connection was opened."""
     pause_ms: int = 0
     """How long the client should pause, because a quota refused one of the native calls."""
 
     async def native(self, method: str, request: Protobuf, answer: type[ProtobufT]) -> ProtobufT:
-        """Call a unary method of this node as the connection's user, under that method's rule.
+        """Call a unary method of this node's native API as the connection's user, with its access rule.
 
         Raises StreamlogError.
         """
@@ -131,9 +131,9 @@ class Api(Generic[MessageT]):
 
     request: type[MessageT]
     handler: Callable[[Request[MessageT]], Awaitable[Message | Deferred | None]]
-    """Returns the response, or None if none is expected. It is cancelled with the connection."""
+    """Returns the response, or None if none is expected. It is cancelled when the connection closes."""
     refused: Callable[[Request[MessageT], StreamlogError], Message] | None = None
-    """Builds the response when the rule or the handler raises. If None, the connection closes."""
+    """Builds the error response if the access check or the handler raises. None closes the connection."""
 
     @cached_property
     def name(self) -> str:

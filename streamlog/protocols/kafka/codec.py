@@ -47,11 +47,11 @@ _SHORT_LENGTHS: Final = tuple(varint(size + 1) for size in range(0x7F))
 
 
 class Malformed(Exception):
-    """The bytes are not a valid message. The error's text quotes nothing from them but lengths."""
+    """The bytes are not a valid Kafka message. The error's text quotes only lengths, never content."""
 
 
 class Message:
-    """A request or a response, without its header."""
+    """The base class of the body of a Kafka request or response, which excludes the header."""
 
     __slots__ = ()
     KEY: ClassVar[int]
@@ -136,7 +136,7 @@ class Reader:
         return self.data[start : self.at]
 
     def cut_short(self, size: int) -> Malformed:
-        """Return the error for a value of this size, which ends at `at` and beyond the data."""
+        """Return the error for a value of this size that ends at `at`, which is beyond the data."""
         return Malformed(f"{size} bytes are expected at byte {self.at - size} of {len(self.data)}")
 
     def varint(self) -> int:
@@ -161,6 +161,7 @@ class Reader:
             raise Malformed(f"the string before byte {self.at} is not UTF-8") from None
 
     def counted(self, count: int) -> range:
+        """Count elements against ELEMENTS_MAX, and return a range for iterating over them."""
         self.elements += count
         if self.elements > ELEMENTS_MAX:
             raise Malformed(f"{self.elements} elements, at most {ELEMENTS_MAX} are allowed")
@@ -181,6 +182,7 @@ _Codec = tuple[Callable[[Reader], Any], Callable[[_Put, Any], None]]
 
 @cache
 def _structure(kind: type, version: int, flexible: bool) -> _Codec:
+    """Build the codec of a message or structure class for one version. The result is cached."""
     in_order = [each for each in fields(kind) if not each.metadata["after"]]
     for each in fields(kind):
         if after := each.metadata["after"]:
@@ -210,7 +212,7 @@ def _structure(kind: type, version: int, flexible: bool) -> _Codec:
 
 
 def _with_tagged(untagged: _Codec, tagged: list[Field[Any]], version: int) -> _Codec:
-    """Add the section that ends a flexible structure. The fields are in the order of their tags."""
+    """Extend a codec with the tagged fields that end a flexible structure, given in tag order."""
     known = {
         each.metadata["tag"]: (each, _codec(each.metadata["kind"], version, True))
         for each in tagged
@@ -245,7 +247,10 @@ def _is_fixed(kind: object) -> bool:
 def _structure_reader(
     kind: type, steps: list[tuple[Any, struct.Struct | None, Any]], flexible: bool
 ) -> Callable[[Reader], Any]:
-    """Each step is a field's name and its reader, or several names and their format."""
+    """Return a function that decodes a structure.
+
+    Each step is either a field's name with its reader, or several names with their struct format.
+    """
 
     def read(reader: Reader) -> object:
         value, data = kind(), reader.data
@@ -269,7 +274,11 @@ def _structure_reader(
 def _structure_writer(
     steps: list[tuple[Callable[[object], Any], struct.Struct | None, Any]], flexible: bool
 ) -> Callable[[_Put, Any], None]:
-    """Each step is a getter with a field's writer, or with a format and whether it has several."""
+    """Return a function that encodes a structure.
+
+    Each step has a getter. It is followed either by a field's writer, or by a struct format and
+    whether the getter returns several values.
+    """
 
     def write(put: _Put, value: object) -> None:
         if type(value) is bytes:
@@ -310,7 +319,7 @@ def _or_null(structure: _Codec) -> _Codec:
 
 
 def _sized(is_string: bool, item: _Codec | None, flexible: bool, nullable: bool) -> _Codec:
-    """Return the codec of a value that follows its length: a string, an array of items, or bytes."""
+    """Return the codec of a length-prefixed value: a string, an array of items, or bytes."""
     length = _INT16 if is_string else _INT32
     read_item, write_item = item or (None, None)
     null = varint(0 if nullable else 1) if flexible else length.pack(-1 if nullable else 0)

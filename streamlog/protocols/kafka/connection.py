@@ -51,7 +51,7 @@ ELEMENTS_PER_TURN: Final = 64
 IDLE_MS: Final = 600_000
 """The idle timeout that clients expect of a Kafka broker. They disconnect a minute earlier."""
 HOLD_MS: Final = 10_000
-"""How long a frame may hold part of a node's budget while others are waiting for it."""
+"""How long a connection may hold part of a node's memory budget while others are waiting for it."""
 _OTHER_PROTOCOLS: Final = {
     0x1603: "TLS",
     int.from_bytes(b"PR"): "gRPC",
@@ -70,29 +70,29 @@ class Shared:
     """The path and the access-checked handler of each native unary method."""
     counted: Callable[[str], CountedCall]
     requests: ByteBudget
-    """Bounds large requests, from before a frame is read until the next one may be read.
+    """The memory budget for large requests, held from before a frame is read until the next read.
 
     After that, the data plane's budget covers a Produce request.
     """
     answers: ByteBudget
-    """Bounds the responses that clients have not read. No Fetch starts while it is overdrawn."""
+    """The memory budget for unread responses. No Fetch starts while it is overdrawn."""
     read_ahead_bytes: Counter[str] = field(default_factory=Counter)
     """The bytes that each user's throttled connections have read ahead."""
 
 
 @dataclass(slots=True)
 class _Admitted:
-    """A request that may be read, and what its user's quota says about it."""
+    """A request whose API and size were accepted, with the limits that its user's quota sets."""
 
     api: AnyApi
     rule: Rule
     throttle: Throttle | None
-    """None if no quota applies to the request."""
+    """The connection's throttle, or None if no quota applies to the request."""
     over_quota: StreamlogError | None = None
     record_bytes_max: int | None = None
     pause_ms: int = 0
     counted: CountedCall | None = None
-    """Set while a deferred response is outstanding."""
+    """The request's entry in the call metrics. It is set while a deferred response is outstanding."""
 
 
 _OpenRequest = tuple[_Admitted, Frame]
@@ -116,7 +116,7 @@ class Connection:
         self._opened_ms = self._active_ms = shared.clock.monotonic_ms()
         self._is_handling = False
         self._user = ""
-        """Whose share of the node's limits the connection counts against."""
+        """The user whose share of the node's limits this connection counts against."""
         self._held_since_ms: dict[ByteBudget, float] = {}
         self._end: BaseException | None = None
         self._running = asyncio.timeout(None)
@@ -172,7 +172,7 @@ class Connection:
             raise CloseConnection(f"{user} has used up its share of open.connections")
 
     async def _take(self, size: int, key: int) -> None:
-        """Handle one frame, and return when the next one may be read."""
+        """Read and handle one request, and return when the next one may be read."""
         admitted = await self._admitted(size, key)
         api, usage, throttle = admitted.api, admitted.rule.usage, admitted.throttle
         requests, is_produce = self._shared.requests, usage is Usage.PRODUCE
@@ -230,6 +230,7 @@ class Connection:
         await asyncio.sleep(0)  # Frames that have arrived already must not keep others waiting.
 
     async def _admitted(self, size: int, key: int) -> _Admitted:
+        """Check a request's API, size and login before its frame is read. Raises CloseConnection."""
         if other := _OTHER_PROTOCOLS.get(size >> 16):
             raise CloseConnection(f"the client speaks {other}, and this listener does not")
         if (api := self._handshake.apis.get(key)) is None:
@@ -299,17 +300,17 @@ class Connection:
     # The steps of an answer. `OpenRequests` calls them for Produce.
 
     def answer_of(self, request: _OpenRequest, deferred: Deferred) -> bytes | None:
-        """Encode the response as it stands now. Raises CloseConnection."""
+        """Encode a deferred response in its current state. Raises CloseConnection."""
         return _encoded(*request, deferred.response())
 
     def try_send(self, answer: bytes | None) -> bool:
-        """Send an answer if that needs no wait, and return whether it was sent."""
+        """Send an encoded response if that is possible without waiting. Return whether it was sent."""
         self._check_open()
         self._active_ms = self._shared.clock.monotonic_ms()
         return answer is None or (len(answer) <= SMALL_BYTES and self._stream.try_send(answer))
 
     async def send(self, answer: bytes | None) -> None:
-        """Send an answer, and wait until the client has room for more."""
+        """Send an encoded response, and wait until the client has room for more."""
         self._active_ms = self._shared.clock.monotonic_ms()
         if answer is None:
             return
@@ -327,7 +328,7 @@ class Connection:
             answers.give(len(answer), user)
 
     def release(self, request: _OpenRequest) -> None:
-        """Count a Produce request as ended."""
+        """Record the end of a Produce request in the call metrics."""
         admitted, _ = request
         if admitted.counted is not None:
             admitted.counted.end()
@@ -338,7 +339,7 @@ class Connection:
 
 
 class _Known(Deferred):
-    """A response that is complete, and only waits for the earlier ones."""
+    """A Produce response that is already complete, and only waits for the earlier responses."""
 
     def __init__(self, response: Message | None) -> None:
         super().__init__()
@@ -359,7 +360,7 @@ def _encoded(admitted: _Admitted, frame: Frame, response: Message | None) -> byt
 
 
 def _apply_quota(throttle: Throttle, usage: Usage, response: Any, least_pause_ms: int) -> None:
-    """Charge the records of a response, and tell the client how long to pause."""
+    """Charge a response's records to the user's quota, and set its `throttle_time_ms`."""
     if usage is Usage.FETCH:
         partitions = (each for topic in response.responses for each in topic.partitions)
         if size_bytes := sum(len(each.records or b"") for each in partitions):

@@ -156,7 +156,7 @@ _CODES: Final = {
     Reason.TOO_MANY_COMMITS: ErrorCode.INVALID_COMMIT_OFFSET_SIZE,
     Reason.INTERNAL_ERROR: ErrorCode.UNKNOWN_SERVER_ERROR,
 }
-"""Any other reason is REQUEST_TIMED_OUT if a retry may help, else INVALID_REQUEST."""
+"""Kafka's code for each reason. Any other is REQUEST_TIMED_OUT if retriable, else INVALID_REQUEST."""
 _AT_COORDINATORS: Final = {
     ErrorCode.NOT_LEADER_OR_FOLLOWER: ErrorCode.NOT_COORDINATOR,
     ErrorCode.KAFKA_STORAGE_ERROR: ErrorCode.NOT_COORDINATOR,

@@ -21,7 +21,7 @@ from streamlog.protocols.kafka.messages.sasl_authenticate import SaslAuthenticat
 CLIENT_ID_BYTES_MAX: Final = 255
 """A longer client id is truncated."""
 PRODUCE_START_BYTES: Final = 33 << 10
-"""A prefix that holds the longest client id and the fields that `produce_terms` reads after it."""
+"""How much of a Produce frame `produce_terms` needs, even with the longest client id."""
 _HEADER: Final = struct.Struct(">hhih")
 _TERMS: Final = struct.Struct(">hi")
 _TRANSACTIONAL_ID_SINCE: Final = 3
@@ -93,6 +93,6 @@ class BareToken(Frame):
     __slots__ = ()
 
     def answer(self, response: Message) -> bytes | None:
-        """Return the next token, or None for a refusal, which only closes the connection."""
+        """Return the node's next SASL token, or None for a refusal, which only closes the connection."""
         assert isinstance(response, SaslAuthenticateResponse)
         return None if response.error_code else response.auth_bytes

@@ -85,10 +85,10 @@ class Handshake:
         self.refusal = ""
         """If set, the reason to close the connection after the current response."""
         self._bare_client_id: str | None = None
-        """The client id of SaslHandshake 0 while its login is under way; its tokens carry none."""
+        """The client id of SaslHandshake version 0, during its login. The bare tokens carry no id."""
 
     def key_of(self, first_bytes: int) -> int:
-        """Return the key of the API that handles the next frame, which begins with these two bytes."""
+        """Return the API key of the next frame, given the frame's first two bytes."""
         return first_bytes if self._bare_client_id is None else SaslAuthenticateRequest.KEY
 
     def decoded(self, api: AnyApi, data: bytes) -> Frame:
@@ -152,6 +152,7 @@ class Handshake:
         return response
 
     async def _proved(self, call: Call, message: bytes) -> tuple[Identity, bytes]:
+        """Check the client's credentials. Return its identity and the node's final SASL message."""
         if self._challenge is not None:
             return await self._logins.by_proof(call, self._challenge, message)
         parts = _FORMS[self.mechanism].fullmatch(message.decode(errors="replace"))

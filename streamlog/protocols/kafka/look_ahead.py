@@ -19,10 +19,10 @@ FRAME_OVERHEAD_BYTES: Final = 256
 
 
 class LookAhead:
-    """The incoming frames of one connection. It reads ahead only while `finds` runs."""
+    """Reads the frames of one connection, and buffers the frames that `finds` has read ahead."""
 
     def __init__(self, stream: FramedStream, clock: Clock, bytes_by_user: Counter[str]) -> None:
-        """Take `bytes_by_user`, which all connections of a node share."""
+        """Create the reader. `bytes_by_user` counts the read-ahead bytes of all connections of a node."""
         self._stream, self._clock, self._bytes_by_user = stream, clock, bytes_by_user
         self._frames: deque[tuple[bytes, float]] = deque()
         """The frames that were read ahead, each with the time when it arrived."""
@@ -37,7 +37,7 @@ class LookAhead:
 
     @property
     def arrived_ms(self) -> float:
-        """When the next frame arrived, as far as that is known."""
+        """The time at which the next frame was read ahead, or the current time if it was not."""
         return self._frames[0][1] if self._frames else self._clock.monotonic_ms()
 
     async def next_frame(self) -> tuple[int, int] | None:
@@ -87,7 +87,7 @@ class LookAhead:
         return False
 
     def discard(self) -> None:
-        """Drop what was read ahead, because the connection has ended."""
+        """Drop the frames that were read ahead, because the connection has ended."""
         self._frames.clear()
         self._count(-self._size_bytes)
 

@@ -25,22 +25,22 @@ RequestT_contra = TypeVar("RequestT_contra", contravariant=True)
 
 
 class Answering(Protocol[RequestT_contra]):
-    """The steps of an answer, which the connection implements."""
+    """The methods of a connection that `OpenRequests` uses to answer a request."""
 
     def answer_of(self, request: RequestT_contra, deferred: Deferred) -> bytes | None:
-        """Encode the response as it stands now, or return None if the client expects none."""
+        """Encode the response in its current state, or return None if the client expects none."""
         ...
 
     def try_send(self, answer: bytes | None) -> bool:
-        """Send an answer if that needs no wait, and return whether it was sent."""
+        """Send an encoded response if that is possible without waiting. Return whether it was sent."""
         ...
 
     async def send(self, answer: bytes | None) -> None:
-        """Send an answer, and wait until the client has room for more."""
+        """Send an encoded response, and wait until the client has room for more."""
         ...
 
     def release(self, request: RequestT_contra) -> None:
-        """Note that the request has ended."""
+        """Record that the request was answered or abandoned."""
         ...
 
     def close(self, why: BaseException) -> None:
@@ -84,6 +84,7 @@ class OpenRequests(Generic[RequestT]):
         await self._tasks.stop()
 
     def _answer_due(self) -> None:
+        """Answer the oldest requests, up to the first that is neither complete nor timed out."""
         requests, connection = self._requests, self._connection
         try:
             while requests and not self._is_blocked:

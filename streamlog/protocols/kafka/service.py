@@ -39,7 +39,7 @@ class KafkaService:
         access: Access,
         counted: Callable[..., CountedCall],
     ) -> None:
-        """Take `counted`, with which the node's gate counts each connection and request."""
+        """Create the service. `counted` counts each connection and request as an open call."""
         self._access, self._counted, self._view = access, counted, parts.cluster.view
         share_groups = ShareGroups(parts)
         self._apis = [

@@ -1,8 +1,8 @@
-"""Holds one Kafka connection to its user's quotas (KIP-219, ADR 46).
+"""Enforces a user's quotas on one Kafka connection (KIP-219, ADR 46).
 
-A request is served at once and charged to the user, and its answer says how long the client should
-pause. The connection's turn comes again when everything that the user owed at that moment is paid off.
-A request that arrives before its turn is treated as follows.
+A request is served at once and charged to the user, and its response says how long the client should
+pause. The connection's next turn comes when the quota has covered all that the user had been charged
+by then. A request that arrives before its turn is treated as follows.
 
 | request | before its turn |
 |---|---|
@@ -12,7 +12,7 @@ A request that arrives before its turn is treated as follows.
 | Produce with acks=0 | waits as long as it takes, because it cannot be refused |
 | any other | waits for the rest of the pause, and is served |
 
-Every wait ends when a request of the first kind arrives behind it.
+Every wait ends when a request that keeps a member or a lease alive arrives behind it.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ EARLY_MS: Final = 5_000
 QUIET_MS: Final = 50
 """A client that was silent for this long after a refusal has no older requests under way."""
 UNACKNOWLEDGED_DEBT_BYTES_MAX: Final = 16 << 20
-"""Up to this debt, a request with acks=0 is served early rather than lost or left in the way."""
+"""How far over its quota a request with acks=0 may be served early, rather than lost or blocking."""
 
 
 class Throttle:
@@ -92,7 +92,7 @@ class Throttle:
         return None
 
     async def admit(self, usage: Usage, body: Message) -> bool:
-        """Hold any other request for the rest of the pause. Return whether its turn has come."""
+        """Delay a request other than Produce for the rest of the pause. Return whether it is its turn."""
         if not _settles_leases(body):
             await self._wait(usage, min(self._paused_until_ms, self._now_ms() + SHORT_PAUSE_MS))
         if self._longest(usage)[0]:
@@ -101,12 +101,12 @@ class Throttle:
         return True
 
     def charge(self, usage: Usage, amount: int) -> None:
-        """Count what was served, and move the connection to the end of the line."""
+        """Charge an amount to the user's quota, and move the connection to the end of its line."""
         self.quotas.charge(usage, amount)
         self._places[usage] = self.quotas.last_place(usage)
 
     def pause_ms(self, usage: Usage) -> int:
-        """Return the `throttle_time_ms` of an answer that is about to leave."""
+        """Return the `throttle_time_ms` for a response that is about to be sent, and record the pause."""
         wait_ms, cause = self._longest(usage)
         is_producer = usage is Usage.PRODUCE and not self.has_member
         pause_ms = min(wait_ms, PAUSE_MS_MAX if is_producer else SHORT_PAUSE_MS)
@@ -117,7 +117,7 @@ class Throttle:
         return pause_ms
 
     def _longest(self, usage: Usage) -> tuple[int, Usage]:
-        """Return the time until the turn of such a request, and the quota that decides it."""
+        """Return how long a request with this usage must wait, and the quota that causes the wait."""
         waits = [(self._place(each).wait_ms(), each) for each in (usage, Usage.CALL)]
         return max(waits, key=lambda wait: wait[0])
 

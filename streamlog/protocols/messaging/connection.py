@@ -1,7 +1,7 @@
 """Runs one client's connection from its first byte to its end, in a single task.
 
 Invariants:
-- The session is closed before the node waits for the client's last words, so a client that never
+- The session is closed before the node waits for the client's final frames, so a client that never
   answers keeps no messages or queues.
 - A connection that has ended is in no reference cycle, so its memory is freed at once.
 """
@@ -31,20 +31,23 @@ QUIET_S: Final = 0.05
 HOLD_STEP_BYTES: Final = 128 << 10
 UNREAD_BYTES_MAX: Final = 128 << 20
 NODE_UNREAD_BYTES_MAX: Final = 256 << 20
-"""Above this total, a client is disconnected if it has not caught up for BEHIND_MS."""
+"""Above this total of unread output, a client that has been behind for BEHIND_MS is disconnected."""
 BEHIND_MS: Final = 10_000
 
 RefusalT = TypeVar("RefusalT", bound=Refusal)
 
 
 class Connection(ABC, Generic[RefusalT]):
-    """One connection of any protocol. It implements `streamlog.protocols.connections.Tracked`."""
+    """The base class for a connection of any messaging protocol, such as AMQP, MQTT or Redis.
+
+    It implements `streamlog.protocols.connections.Tracked`.
+    """
 
     def __init__(self, protocol: str, stream: ByteStream, resources: Resources) -> None:
         self.call, self.must_log_in = stream.call, True
         self.method = f"{protocol}/Connection"
         self.successor: Callable[[ByteStream], Connection[Any]] | None = None
-        """Takes over the stream if `_serve` finds that the client speaks another protocol."""
+        """Creates the connection that takes over if the client speaks another protocol."""
         self._stream, self._resources = stream, resources
         self._login = Login(protocol, resources.access, resources.settings.now, stream.call)
         self._output = Output(stream, resources.writer, self._output_changed)
@@ -56,7 +59,7 @@ class Connection(ABC, Generic[RefusalT]):
         self._received_bytes = -1  # The client's silence begins at the first sweep.
         self._written_bytes = self._unread_bytes = 0
         self._received_ms = self._written_ms = 0.0
-        """The times of the sweeps that last saw these counts change."""
+        """The times of the sweeps that last saw the received and the written bytes change."""
         self._behind_since_ms: float | None = None
 
     # An adapter implements these methods.
@@ -67,19 +70,19 @@ class Connection(ABC, Generic[RefusalT]):
 
     @abstractmethod
     def _refusal_of(self, error: StreamlogError) -> RefusalT:
-        """Translate an error of the node."""
+        """Convert a StreamlogError to the protocol's own error."""
 
     @abstractmethod
     def _send_refusal(self, refusal: RefusalT) -> None:
-        """Tell the client why the node closes the connection."""
+        """Send the client the reason why the node closes the connection."""
 
     @abstractmethod
     def _release(self) -> None:
-        """Release what the adapter holds. The output has ended, and the session is closed next."""
+        """Release the adapter's own state. The output has ended, and the session is closed next."""
 
     @abstractmethod
     def _check_silence(self, client_ms: float, node_ms: float) -> None:
-        """Expect and send heartbeats, given how long each side has sent nothing."""
+        """Send a heartbeat or end the connection, given how long each side has sent nothing."""
 
     @abstractmethod
     def log_closed(self, reason: str) -> None:
@@ -114,14 +117,20 @@ class Connection(ABC, Generic[RefusalT]):
         return self._session
 
     async def _fill(self, size: int) -> bool:
-        """Wait as `ByteStream.fill` does. Only time in here counts as the client's silence."""
+        """Wait until the buffer has `size` bytes. Return False if the client has disconnected.
+
+        Only the time spent waiting here counts as the client's silence.
+        """
         self._is_reading = True
         is_filled = await self._stream.fill(size)
         self._is_reading, self._received_bytes = False, -1
         return is_filled
 
     async def _fill_frame(self, size: int) -> None:
-        """Wait for a frame that may be large, and count it as held. Raises MemoryExceeded and HangUp."""
+        """Wait for a frame that may be large, and count it against the memory limits meanwhile.
+
+        Raises MemoryExceeded and HangUp.
+        """
         holding, held = Holding(self._resources.held, self._login.session.user), 0
         try:
             while await self._fill(min(size, held + HOLD_STEP_BYTES)):
@@ -134,7 +143,7 @@ class Connection(ABC, Generic[RefusalT]):
         raise HangUp
 
     def end(self, why: RefusalT | HangUp) -> None:
-        """Interrupt `_serve`. Only the first reason counts."""
+        """End the connection by interrupting `_serve`. Only the first reason is kept."""
         if self._end is None and self._running is not None:
             self._end = why
             self._running.reschedule(asyncio.get_running_loop().time())
@@ -166,7 +175,7 @@ class Connection(ABC, Generic[RefusalT]):
             if not isinstance(end, HangUp):
                 before = self._output.added_bytes
                 self._send_refusal(end)
-                # Only the closed socket tells some clients to move, so they must not wait for it.
+                # Some clients fail over only when the socket closes, so a stop must not delay that.
                 self._lingers = self._output.added_bytes > before or STOPPING not in str(end)
                 self._resources.refused(self.method, end.code.name)
             self._output.end()
@@ -213,6 +222,7 @@ class Connection(ABC, Generic[RefusalT]):
                 self.close(error)
 
     def _check_behind(self, now_ms: float) -> None:
+        """End the connection if the client has long been behind, and the node is short of memory."""
         self._output_changed()
         self._behind_since_ms = self._behind_since_ms or now_ms
         is_late = now_ms - self._behind_since_ms > BEHIND_MS
@@ -221,6 +231,7 @@ class Connection(ABC, Generic[RefusalT]):
             self.end(self._refusal_of(MemoryExceeded(why)))
 
     def _output_changed(self) -> None:
+        """Pause or resume deliveries as the output fills or drains, and enforce UNREAD_BYTES_MAX."""
         if self._session is None:
             return
         is_full, was_full = self._output.is_full, self._behind_since_ms is not None

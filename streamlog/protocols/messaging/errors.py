@@ -8,11 +8,11 @@ from streamlog.model.errors import Reason, StreamlogError
 
 
 class HangUp(Exception):
-    """Ends a connection without a word to the client. Its text, if it has any, is logged."""
+    """Ends a connection without sending the client an error. Its text, if it has any, is logged."""
 
 
 class Refusal(Exception):
-    """The base of each protocol's own error, which the client is told about."""
+    """The base class of each protocol's own error, which is sent to the client."""
 
     code: Enum
     """The protocol's code. Its name is the reason in the metric of refusals."""

@@ -1,4 +1,4 @@
-"""Keeps the headers of an application from having a meaning that its protocol does not know."""
+"""Renames application headers that would otherwise have a special meaning in the messaging core."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ _RESERVED: Final = ("", "CC", "BCC", DELAY_HEADER, PRIORITY_HEADER)
 
 
 def harmless_name(name: str, protocol: str) -> str:
-    """Rename a header that the cluster would act on, or whose name a record cannot have."""
+    """Return a safe name for a header, by prefixing one that is reserved or invalid in a record."""
     is_reserved = name in _RESERVED or name.startswith("streamlog.")
     if is_reserved or not name.isprintable() or len(name.encode()) > TEXT_BYTES_MAX:
         return f"x-{protocol}-{quote(name)}"[:TEXT_BYTES_MAX]

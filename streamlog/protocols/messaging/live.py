@@ -31,7 +31,10 @@ class OnlyPublishing:
 
 
 class LiveDeliveries:
-    """Connects a session's subscriber to an output, through `Output.pull` or a wrapper of it."""
+    """Writes the messages of a connection's live subscriptions to its output, when that has room.
+
+    `pull` is `Output.pull` or a wrapper of it.
+    """
 
     def __init__(
         self, session: Session, pull: Callable[[Callable[[], None]], None], send: Send
@@ -51,7 +54,7 @@ class LiveDeliveries:
             self._ready()
 
     async def until_sent(self) -> None:
-        """Wait until the messages that have arrived so far are ahead of any later reply."""
+        """Wait until the messages that have arrived so far are in the output, ahead of later replies."""
         goal = self._sent + self.subscriber.waiting
         while self._sent < goal:
             await self._progress.wait()

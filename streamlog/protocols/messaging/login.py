@@ -54,7 +54,7 @@ class Login:
         self.has_checked_name = False
         """Whether a password has proved the name that the client gave."""
         self.roles: tuple[str, ...] = ()
-        """The roles that a token gives, sorted."""
+        """The roles that the client's token grants, sorted."""
         self._protocol, self._logins, self._config, self._call = (
             protocol,
             access.logins,
@@ -63,7 +63,7 @@ class Login:
         )
 
     async def start(self, user: str, secret: str | None, client_id: str = "") -> None:
-        """Log in as far as the node requires it. Without a secret, the certificate is used."""
+        """Log in if the node's settings require it. Without a secret, the certificate is used."""
         self.user, authentication = user, self._config.authentication
         self.has_checked_name = False
         if authentication == "required" or (authentication == "optional" and user != GUEST):
@@ -87,7 +87,7 @@ class Login:
         self.user, self.can_expire = identity.user, True
 
     def session_call(self, client_id: str) -> Call:
-        """Return the connection with its user's permit, with which the core checks each use."""
+        """Return the `Call` with the user's permit, against which the core checks each operation."""
         return self.session.call(f"/{self._protocol}/Connection", _NO_RULE, client_id)
 
     async def _prove_secret(self, call: Call, secret: str) -> None:

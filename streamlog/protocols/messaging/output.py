@@ -14,31 +14,31 @@ from typing import Final
 from replication.ports import ByteStream
 
 WRITE_BYTES: Final = 256 << 10
-"""Frames are written before the end of the turn once they have this size together."""
+"""Once this many bytes of frames are buffered, they are written without waiting for the turn's end."""
 SLICE_BYTES: Final = 16 << 10
 WORK_PER_TURN: Final = 4 << 20
 """The writer yields after this many bytes. Each connection's turn counts as one more slice."""
 
 
 class Writer:
-    """Writes the outputs of all connections of a node."""
+    """Lets the outputs of all messaging connections of a node take turns at writing."""
 
     def __init__(self) -> None:
         self._call_soon = asyncio.get_running_loop().call_soon
         self._due: deque[Output] = deque()
         self._readers: Counter[int] = Counter()
         self.unread_bytes = 0
-        """The memory of the output that waits for all clients together."""
+        """The total size of the output that the node's clients have not read yet."""
 
     def schedule(self, output: Output) -> None:
-        """Give an output a turn. It must not be waiting for one already."""
+        """Queue an output for its turn to write. It must not be queued already."""
         if not self._due:
             self._call_soon(self._write)
         self._due.append(output)
         output.is_due = True
 
     def count_reader(self, body: bytes, change: int) -> None:
-        """Add 1 or -1 to the clients that a body is being sent to. Its memory counts only once."""
+        """Count one more (1) or one fewer (-1) recipient of a shared body, whose memory counts once."""
         before = self._readers.pop(id(body), 0)
         if after := before + change:
             self._readers[id(body)] = after
@@ -51,20 +51,23 @@ class Writer:
                 try:
                     work += SLICE_BYTES + due[0].take_turn()
                 finally:
-                    del due[0]  # Until now, it has kept `schedule` from starting a second writer.
+                    del due[0]  # Removing it earlier would let `schedule` start a second writer.
         finally:
             if due:
                 self._call_soon(self._write)
 
 
 class Output:
-    """The outgoing frames of a connection."""
+    """Buffers the outgoing frames of one connection, and tracks whether the client keeps up."""
 
     def __init__(self, stream: ByteStream, writer: Writer, on_change: Callable[[], None]) -> None:
-        """`on_change` is called after each write that must wait, and when the client catches up."""
+        """Create an output for a stream.
+
+        `on_change` is called after each write that must wait, and when the client catches up.
+        """
         self._stream, self._writer = stream, writer
         self._on_change: Callable[[], None] | None = on_change
-        """None once the output has ended."""
+        """The callback for changes of `is_full`, or None once the output has ended."""
         self._source: Callable[[], None] | None = None
         self._frames: list[bytes] = []
         self._on_sent: list[Callable[[], None]] = []
@@ -77,7 +80,7 @@ class Output:
 
     @property
     def unread_bytes(self) -> int:
-        """The memory that waits for this client alone."""
+        """The size of the output that this client has not read, without any shared body."""
         return self._stream.unsent_bytes + len(self._after_body)
 
     @property
@@ -86,7 +89,7 @@ class Output:
         return self.written_bytes + self._size + len(self._after_body)
 
     def add(self, frames: bytes) -> None:
-        """Send whole frames, after all that were added before."""
+        """Queue complete frames for sending, after all frames that were added before."""
         if not self.is_due:
             self._writer.schedule(self)
         self._frames.append(frames)
@@ -95,7 +98,7 @@ class Output:
             self._write_frames()
 
     def add_tracked(self, frames: bytes, on_sent: Callable[[], None]) -> None:
-        """Write frames now, and call `on_sent` once the connection has taken them, if it ever does."""
+        """Write frames now, and call `on_sent` if and when the stream has accepted them."""
         self.add(frames)
         self._write_frames()
         self._on_sent.append(on_sent)
@@ -112,7 +115,7 @@ class Output:
         self._write(*frames)
 
     def pull(self, source: Callable[[], None]) -> None:
-        """Call `source` once, as soon as the client has room. Only it may call `add_shared`."""
+        """Call `source` once, as soon as the client has room. Only `source` may call `add_shared`."""
         if self._on_change is not None:
             self._source = source
             if not (self.is_due or self.is_full):
@@ -130,7 +133,7 @@ class Output:
         return False
 
     def take_turn(self) -> int:
-        """Write what is waiting, and return its size. The writer calls this."""
+        """Write the buffered output, and return the number of bytes written. `Writer` calls this."""
         before = self.written_bytes
         if self._source is not None and not (self.is_full or self._body):
             source, self._source = self._source, None
@@ -146,7 +149,7 @@ class Output:
         return self.written_bytes - before
 
     def end(self) -> None:
-        """Write the frames that are waiting, unless a body is under way, and drop all later ones."""
+        """Write the buffered frames, unless a shared body is partly written, and drop all later ones."""
         self._write_frames()
         self._on_change = self._source = self._stream.on_writable = None
         if self._body:

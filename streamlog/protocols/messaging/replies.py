@@ -17,11 +17,14 @@ from streamlog.model.messaging.values import to_bytes, to_text
 
 _BASE64: Final = "base64:"
 TOPIC_REPLY: Final = f"{TOPIC_EXCHANGE}."
-"""No queue can have this prefix, because names that begin with `amq.` are reserved."""
+"""The prefix of a reply address that names a topic. No queue can have it, because `amq.` is reserved."""
 
 
 def reply_address(text: str, *, is_topic: bool = False) -> str:
-    """Return a queue or a topic as all protocols name it. Other text is passed on unchanged."""
+    """Convert a queue's or topic's address to the `reply_to` form that all protocols share.
+
+    Any other text is returned unchanged.
+    """
     with suppress(StreamlogError):
         exchange, key, _ = parse_address(text, is_topic=is_topic)
         if not key.startswith("/"):
@@ -37,13 +40,13 @@ def reply_target(address: str) -> tuple[str, str]:
 
 
 def correlation_id(data: bytes) -> str:
-    """Return correlation data as text, in Base64 if it is binary or would be mistaken for that."""
+    """Convert correlation data to text. Base64 is used if it is binary or would be read as Base64."""
     is_plain = (text := to_text(data)).isprintable() and correlation_data(text) == data
     return text if is_plain else _BASE64 + b64encode(data).decode()
 
 
 def correlation_data(text: str) -> bytes:
-    """Undo `correlation_id`."""
+    """Convert a correlation id back to bytes. This is the inverse of `correlation_id`."""
     if text.startswith(_BASE64):
         with suppress(ValueError):
             if correlation_id(data := b64decode(text.removeprefix(_BASE64))) == text:

@@ -16,7 +16,7 @@ from streamlog.protocols.messaging.output import Writer
 from streamlog.serving.call_counters import CountedCall
 
 HELD_BYTES_MAX: Final = 64 << 20
-"""The most that one connection may hold in partly received messages and open transactions."""
+"""The most bytes that one connection may hold in partly received messages and open transactions."""
 NODE_HELD_BYTES_MAX: Final = 256 << 20
 
 KeyT = TypeVar("KeyT")
@@ -25,7 +25,7 @@ ValueT = TypeVar("ValueT")
 
 @dataclass(frozen=True, slots=True)
 class Resources:
-    """The parts of a node that its adapters use. All protocols share one instance."""
+    """The node's components and limits that the adapters of all messaging protocols share."""
 
     settings: LiveSettings
     access: Access
@@ -40,7 +40,7 @@ class Resources:
 
 
 class Cache(dict[KeyT, ValueT]):
-    """Remembers small results. It is emptied when it is full, so a hit needs no bookkeeping."""
+    """A bounded cache of small values. It is emptied when it is full, so a hit needs no bookkeeping."""
 
     def __init__(self, entries_max: int = 1_024, bytes_max: int = 600) -> None:
         self._entries_max, self._bytes_max = entries_max, bytes_max
@@ -55,10 +55,10 @@ class Cache(dict[KeyT, ValueT]):
 
 
 class Holding:
-    """Counts one connection's partly received messages and open transactions.
+    """Counts the memory of one connection's partly received messages and open transactions.
 
     At a limit the connection is closed. Waiting would not help, because only further frames of the
-    same connection can release what it holds.
+    same connection can release that memory.
     """
 
     def __init__(self, shares: Shares, user: str) -> None:
@@ -85,6 +85,6 @@ class Holding:
         self._user = user
 
     def give(self, size: int) -> None:
-        """Release bytes that were taken."""
+        """Stop counting bytes that `take` has counted."""
         self._size -= size
         self._shares.give(self._user, size)

@@ -1,6 +1,6 @@
 """Keeps the messages and acknowledgements of a transaction in memory until it is committed.
 
-A commit makes all of them count, or none, even if a node dies. Rejections and returns follow it.
+A commit applies all of them or none, even if a node dies. Rejections and requeues are applied afterwards.
 """
 
 from __future__ import annotations
@@ -23,16 +23,19 @@ Returned = Callable[[Envelope, bytes], None]
 
 
 class Transaction:
-    """One transaction. It must be committed or discarded, and its methods raise StreamlogError."""
+    """Buffers the messages and settlements of one AMQP or STOMP transaction until its commit.
+
+    It must be committed or discarded, and its methods raise StreamlogError.
+    """
 
     def __init__(self, channel: Channel, holding: Holding, *, may_split: bool = False) -> None:
-        """Take `may_split`, which `Bundle.store` explains."""
+        """Begin a transaction on a channel. `Bundle.store` explains `may_split`."""
         self._channel, self._holding, self._size, self._may_split = channel, holding, 0, may_split
         self._records: list[tuple[bytes, Returned | None]] = []
         self.outcomes: dict[int, Outcome] = {}
 
     def send(self, envelope: Envelope, body: bytes, returned: Returned | None = None) -> None:
-        """Add a message, if the client may publish it. The channel's listener never hears of it.
+        """Add a message, if the client may publish it. The channel's listener gets no confirm for it.
 
         The commit calls `returned` if the message has no destination.
         """
@@ -47,7 +50,10 @@ class Transaction:
         self.outcomes |= added
 
     async def commit(self) -> None:
-        """Wait until the messages are stored and the outcomes are committed. A failure discards."""
+        """Store the messages, apply the outcomes, and wait until both are committed.
+
+        A failure discards the transaction.
+        """
         channel, outcomes = self._channel, self.outcomes
         acknowledged = [number for number, each in outcomes.items() if each == "acknowledged"]
         is_covered = await self.store({channel: acknowledged})
@@ -60,9 +66,10 @@ class Transaction:
             await channel.flush()
 
     async def store(self, acknowledged: Mapping[Channel, Iterable[int]]) -> bool:
-        """Commit the messages with these deliveries, which the caller then settles. This discards.
+        """Commit the messages together with the acknowledgements of these deliveries.
 
-        Return False if some of the acknowledgements count only once their channel is flushed.
+        The transaction is empty afterwards, and the caller then settles the deliveries. Return False
+        if some acknowledgements take effect only when their channel is flushed.
         """
         channel, room = self._channel, 0
         bundle = Bundle(channel.session)

@@ -1,4 +1,4 @@
-"""Encodes the answers to one client within its version and its limits, and keeps them in order."""
+"""Encodes the responses to one MQTT client for its version and limits, and keeps them in order."""
 
 from __future__ import annotations
 
@@ -30,13 +30,16 @@ _IN_DISCONNECT: Final = {
     Code.BAD_USER_NAME_OR_PASSWORD: Code.NOT_AUTHORIZED,
     Code.SERVER_UNAVAILABLE: Code.SERVER_BUSY,
 }
-"""These two tables replace the codes that the packet may not have."""
+"""Substitutes for the reason codes that a DISCONNECT may not carry. `_IN_CONNACK` does so for CONNACK."""
 _IN_SUBACK: Final = b"\x00\x01\x02\x11\x83\x87\x8f\x97"
 
 
 @dataclass(slots=True)
 class Answers:
-    """Encodes answers within a client's limits. A method returns b"" if nothing may be sent."""
+    """Encodes response packets for one client's MQTT version and maximum packet size.
+
+    A method returns b"" if nothing may be sent.
+    """
 
     version: int = 0
     """The protocol level, or 0 while it is unknown."""
@@ -44,12 +47,12 @@ class Answers:
     wants_reasons: bool = True
 
     def accepted(self, properties: Properties, *, is_resumed: bool) -> bytes:
-        """Return the CONNACK of a success. MQTT 3.1 has no flag for a resumed session."""
+        """Encode the CONNACK that accepts a client. MQTT 3.1 has no flag for a resumed session."""
         rest = sized(encode_properties(properties)) if self.version == 5 else b""
         return self._fit(packets.CONNACK, bytes([is_resumed and self.version > 3, 0]) + rest)
 
     def refused(self, error: MqttError) -> bytes:
-        """Return the CONNACK of a failure."""
+        """Encode the CONNACK that refuses a client."""
         code = _IN_CONNACK.get(error.code, error.code)
         if self.version == 5:
             return self._explained(packets.CONNACK, bytes([0, code]), str(error))
@@ -96,7 +99,10 @@ class Answers:
 
 
 class InOrder:
-    """Sends answers in the order of their requests (section 4.6), whenever they become ready."""
+    """Sends responses in the order of their requests, even if they become ready in another order.
+
+    Section 4.6 of the specification requires this.
+    """
 
     __slots__ = ("_output", "_progress", "_ready", "asked", "sent")
 
@@ -104,10 +110,13 @@ class InOrder:
         self._output, self._ready = output, dict[int, bytes]()
         self._progress: Wakeup | None = None
         self.asked = self.sent = 0
-        """The owner adds one to `asked` for each request, and the sum is that request's place."""
+        """`asked` counts the requests, and `sent` the responses.
+
+        The connection increments `asked` for each request, which gives the request its position.
+        """
 
     def answer(self, place: int, data: bytes) -> None:
-        """Send an answer as soon as all earlier ones are sent."""
+        """Send the response to the request at this position, once all earlier responses are sent."""
         self._ready[place] = data
         while self.sent + 1 in self._ready:
             self.sent += 1

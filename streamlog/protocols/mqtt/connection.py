@@ -37,7 +37,7 @@ PACKET_BYTES_MAX: Final = BODY_BYTES_MAX
 OLD_IN_FLIGHT_MAX: Final = 100
 """The most unacknowledged deliveries for a client that cannot name a Receive Maximum."""
 UNANSWERED_MAX: Final = 2 * RECEIVE_MAX
-"""A client is not read while this many of its packets wait for their answers."""
+"""The node stops reading from a client while this many of its packets wait for their responses."""
 WORK_PER_TURN: Final = 64 << 10
 """A connection yields after this many bytes, and each packet counts as PACKET_WORK more."""
 PACKET_WORK: Final = 256
@@ -60,7 +60,7 @@ def service(resources: Resources, connections: Connections) -> Service:
 
 
 class MqttConnection(Connection[MqttError]):
-    """One MQTT connection. It is the listener of the core's client."""
+    """One MQTT connection. It is also the listener for the events of its session in the core."""
 
     # With too many attributes outside of slots, each instance would get a dictionary of 1.6 KB.
     __slots__ = (
@@ -120,7 +120,7 @@ class MqttConnection(Connection[MqttError]):
         await self._until_stored()  # The will follows the client's last messages.
 
     async def _fill_packet(self) -> tuple[int, int]:
-        """Wait for the whole of a packet that has begun, and return where its fields start and stop."""
+        """Wait for the rest of a packet, and return where its fields start and stop in the buffer."""
         buffer = self._stream.buffer
         size, start = packets.varint_at(buffer, 1)
         while start > len(buffer):
@@ -153,6 +153,7 @@ class MqttConnection(Connection[MqttError]):
         return connect
 
     async def _connect(self) -> Session:
+        """Handle CONNECT: log the client in, attach it to its session, and send CONNACK."""
         connect, answers, told = (
             await self._read_connect(),
             self._answers,

@@ -25,7 +25,7 @@ from streamlog.protocols.mqtt.packets import (
 
 
 class Delivering:
-    """The receiving side of a connection."""
+    """Sends PUBLISH and PUBREL packets to one client, as fast as the client reads them."""
 
     def __init__(self, client: Client, answers: Answers, output: Output, aliases_max: int) -> None:
         self._client, self._answers, self._output = client, answers, output
@@ -33,7 +33,7 @@ class Delivering:
         self.is_paused = False
 
     def ready(self) -> None:
-        """Take the waiting messages as soon as the client has room."""
+        """Schedule the waiting messages to be sent as soon as the client has room."""
         self._output.pull(self._send_some)
 
     def release(self, packet_id: int, was_known: bool) -> None:

@@ -61,7 +61,7 @@ _BY_TEXT: Final = {
     STOPPING: Code.SERVER_SHUTTING_DOWN,
     CLOSED_BY_OPERATOR: Code.ADMINISTRATIVE_ACTION,
 }
-"""These temporary failures have no reason of their own in the core."""
+"""The codes for temporary failures that only their message text tells apart."""
 
 
 class MqttError(Refusal):
@@ -75,7 +75,7 @@ class MqttError(Refusal):
 
     @classmethod
     def of(cls, error: MqttError | StreamlogError) -> MqttError:
-        """Translate a refusal of the core."""
+        """Convert an error of the messaging core to an MqttError."""
         if isinstance(error, MqttError):
             return error
         info, other = error.reason.info, Code.IMPLEMENTATION_SPECIFIC_ERROR

@@ -30,9 +30,9 @@ QUEUE_REPLY: Final = "$reply/"
 """A topic with this prefix stands for the queue on which an AMQP client waits for replies."""
 ORIGINAL: Final = b"mqtt:"
 CORRELATION_HEADER: Final = "x-correlation-id"
-"""Holds correlation data that is too long for a correlation id, as in RabbitMQ."""
+"""The header for correlation data that is too long for a correlation id, as in RabbitMQ."""
 _BRIDGE_STATE: Final = re.compile(r"\$SYS/broker/connection/[^/]*/state")
-"""A Mosquitto bridge reports here whether it is connected, and names this topic in its will."""
+"""Matches the topic on which a Mosquitto bridge reports its state, and which its will names."""
 _FORWARDED: Final = ("payload_format", "content_type", "response_topic", "correlation_data", "user")
 
 

@@ -19,14 +19,14 @@ from streamlog.protocols.mqtt.errors import Code, MqttError, malformed, violatio
 
 WILL, CONNECT, CONNACK, PUBLISH, PUBACK, PUBREC, PUBREL, PUBCOMP = range(8)
 SUBSCRIBE, SUBACK, UNSUBSCRIBE, UNSUBACK, PINGREQ, PINGRESP, DISCONNECT, AUTH = range(8, 16)
-"""The types of packets. WILL is not one, but has properties as they do."""
+"""MQTT's packet types. WILL is not a packet type, but identifies the properties of a will."""
 FLAGS: Final = {PUBREL: 2, SUBSCRIBE: 2, UNSUBSCRIBE: 2}
 DUP: Final = 8
 ITEMS_MAX: Final = 1_000
 """The most user properties, and the most topic filters, in one packet."""
 
 Properties = dict[str, Any]
-"""Values by name. A property that occurs several times has a list, as "user" always does."""
+"""MQTT 5 properties by name. A property that occurs several times has a list, as "user" always does."""
 _MESSAGE: Final = (PUBLISH, WILL)
 PROPERTIES: Final[dict[int, tuple[str, int | str, tuple[int, ...]]]] = {
     0x01: ("payload_format", 1, _MESSAGE),
@@ -139,7 +139,7 @@ def varint(value: int) -> bytes:
 
 
 def encode_field(kind: int | str, value: Any) -> bytes:
-    """Undo `Reader.field`. Text from other protocols is made valid, and is cut off if necessary."""
+    """Encode a field. Text from other protocols is made valid for MQTT, and cut off if necessary."""
     if isinstance(kind, int):
         return int.to_bytes(value, kind)
     if kind == "pair":
@@ -163,7 +163,7 @@ def encode_properties(properties: Properties) -> bytes:
 
 
 def sized(data: bytes) -> bytes:
-    """Put a varint with its size before the data."""
+    """Return the data, prefixed with its size as a varint."""
     return varint(len(data)) + data
 
 

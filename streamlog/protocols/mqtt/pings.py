@@ -17,12 +17,12 @@ from streamlog.protocols.mqtt.errors import MqttError
 
 PACKETS_PER_SWEEP: Final = 250
 UNSEEN_MS_MAX: Final = 4_000
-"""While a ping could be out of sight, answers are at most this far apart."""
+"""While a ping could be hidden in unread input, the node sends a PINGRESP at least this often."""
 _PINGRESP: Final = packets.packet(packets.PINGRESP, b"")
 
 
 class Pings:
-    """The pings of one connection. The stream's buffer must begin with the start of a packet."""
+    """Answers one connection's pings. The stream's buffer must begin with the start of a packet."""
 
     __slots__ = ("_answered_to", "_interval_ms", "_output", "_stream", "_waited_ms")
 
@@ -31,7 +31,7 @@ class Pings:
         self._interval_ms = min(500 * keep_alive_s, UNSEEN_MS_MAX)
         self._waited_ms = 0
         self._answered_to = 0
-        """The position in the whole stream before which every ping has its answer."""
+        """The byte position in the whole stream up to which all pings have been answered."""
 
     def answer(self) -> None:
         """Answer the ping with which the buffer begins, unless `sweep` has done that."""
@@ -39,7 +39,7 @@ class Pings:
             self._output.add(_PINGRESP)
 
     def sweep(self, *, is_waiting: bool) -> None:
-        """Answer the pings behind the current packet, if the previous sweep found a wait too."""
+        """Answer the pings behind the current packet, if it has waited since the previous sweep."""
         self._waited_ms = self._waited_ms + SWEEP_MS if is_waiting else 0
         if self._waited_ms <= SWEEP_MS or self._output.is_full:
             return

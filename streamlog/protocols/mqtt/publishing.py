@@ -46,7 +46,10 @@ _LOG = logging.getLogger(__name__)
 
 @dataclass(frozen=True, slots=True)
 class Shared:
-    """The state that a node's MQTT connections share. A device repeats its topics and properties."""
+    """The state that a node's MQTT connections share.
+
+    It caches decoded topics and properties, because devices repeat them.
+    """
 
     resources: Resources
     connections: Connections
@@ -57,7 +60,10 @@ class Shared:
 
 
 class Publishing:
-    """The publishing side of a connection. `publish` raises MqttError, and later errors go to `end`."""
+    """Publishes one client's messages, and acknowledges them in order.
+
+    `publish` raises MqttError. Errors that occur later are passed to the `end` callback.
+    """
 
     def __init__(
         self,
@@ -73,12 +79,12 @@ class Publishing:
         self._answers, self._order, self._end = answers, order, end
         self._aliases: dict[int, bytes] = {}
         self._unconfirmed: dict[int, tuple[int, int, int]] = {}
-        """The place, the packet id and the code of success, by the number of a QoS 1 message."""
+        """The response position, packet id and success code of each QoS 1 message, by its number."""
         self._unreleased: dict[int, None] = {}
         """The packet ids of the QoS 2 messages that count against Receive Maximum."""
 
     def publish(self, flags: int, data: bytes) -> Awaitable[None] | None:
-        """Handle a PUBLISH. If this returns an awaitable, wait for that before the next packet."""
+        """Handle a PUBLISH. If this returns an awaitable, await it before handling the next packet."""
         is_v5, qos, order = self._answers.version == 5, flags >> 1 & 3, self._order
         topic, packet_id, properties, body = split_publish(flags, data, self._answers.version)
         topic, given = self._resolved(topic, properties) if properties else (topic, {})
@@ -143,7 +149,7 @@ class Publishing:
         return self._aliases[alias], given
 
     def confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
-        """Take the outcome of QoS 0 and 1 messages."""
+        """Handle the core's confirmation or refusal of QoS 0 and 1 messages, and send their PUBACKs."""
         for number in numbers:
             place, packet_id, code = self._unconfirmed.pop(number, (0, 0, 0))
             if refusal is not None:
@@ -173,6 +179,7 @@ class Publishing:
         self._order.answer(place, self._answers.receipt(PUBCOMP, packet_id, code))
 
     def _refuse(self, qos: int, place: int, packet_id: int, error: MqttError) -> None:
+        """Report a refused message by a reason code, or close the connection if no code can do that."""
         code, why, call = error.code, str(error), self._call
         self._shared.resources.refused("MQTT/Publish", code.name)
         if qos and (self._answers.version < 5 or code in _TEMPORARY):

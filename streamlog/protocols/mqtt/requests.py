@@ -15,9 +15,9 @@ from streamlog.protocols.mqtt.packets import Properties, Reader, check_count, va
 
 VERSIONS: Final = {3: "MQTT 3.1", 4: "MQTT 3.1.1", 5: "MQTT 5"}
 FIELDS_BYTES_MAX: Final = 128 << 10
-"""The limit on the properties of a PUBLISH, and on every other packet."""
+"""The size limit for the properties of a PUBLISH, and for every other packet as a whole."""
 _BRIDGE: Final = 0x80
-"""Mosquitto's bridges add this to the protocol level. Their setting `try_private` turns it on."""
+"""The bit that Mosquitto's bridges add to the protocol level if their setting `try_private` is on."""
 _RECEIPT_CODES: Final = b"\x00\x10\x80\x83\x87\x90\x91\x97\x99"
 CLIENT_CODES: Final = {
     packets.PUBACK: _RECEIPT_CODES,
@@ -126,7 +126,10 @@ def decode_reason(packet_type: int, data: bytes, version: int) -> tuple[int, Pro
 
 
 def decode_filters(packet_type: int, data: bytes, version: int) -> list[Filter | MqttError]:
-    """Decode a SUBSCRIBE or UNSUBSCRIBE after its packet id. A filter may be refused by itself."""
+    """Decode the topic filters of a SUBSCRIBE or UNSUBSCRIBE, given the data after its packet id.
+
+    A filter that is refused on its own is returned as an error.
+    """
     reader, filters = Reader(data), list[Filter | MqttError]()
     properties = reader.properties(packet_type) if version == 5 else {}
     while reader.left:
@@ -142,7 +145,7 @@ def decode_filters(packet_type: int, data: bytes, version: int) -> list[Filter |
 
 
 def for_bridge(asked: Filter) -> Filter:
-    """Add the options that keep a bridge's messages from returning to it, and keep retain flags."""
+    """Add a bridge's options to a filter: its own messages do not return, and retain flags are kept."""
     return asked._replace(no_local=not asked.group, retain_as_published=True)
 
 

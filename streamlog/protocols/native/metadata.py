@@ -27,7 +27,7 @@ CONDITIONS = {
 
 
 class MetadataService(ByListener):
-    """Answers from the metadata as this node has applied it."""
+    """Describes the cluster, its topics and their leaders from this node's copy of the metadata."""
 
     def __init__(self, settings: LiveSettings, view: ClusterView, host: GroupHost) -> None:
         self._settings = settings

@@ -30,7 +30,7 @@ from streamlog.protocols.nats.wire import NatsError, Operation, Options
 
 SERVICE: Final = "Nats"
 NATS_VERSION: Final = "2.9.10"
-"""The release of nats-server whose behaviour is followed. Clients choose their features by it."""
+"""The version of nats-server that the node reports and imitates. Clients choose their features by it."""
 PING_MS: Final = 120_000
 PINGS_MAX: Final = 2
 """A silent client gets a PING every PING_MS, and is disconnected if it ignores this many."""
@@ -80,7 +80,7 @@ class NatsConnection(Connection[NatsError]):
         self.must_log_in = self._login.session.must_log_in
         self._options, self._pings, self._urls = Options(), 0, list[str]()
         self._takes_info = False
-        """Whether the client accepts a further INFO. It does not before its first PONG."""
+        """Whether the client accepts further INFO messages. It does not before its first PONG."""
         self._pubsub: PubSub | None = None
 
     async def _serve(self) -> None:
@@ -165,7 +165,7 @@ class NatsConnection(Connection[NatsError]):
             self._output.add(_info(self._resources, listener, connect_urls=urls))
 
     def _warn_of_stop(self) -> None:
-        """Send the notice of NATS's "lame duck mode", which lists only the other nodes."""
+        """Announce NATS's "lame duck mode" with an INFO that lists only the other nodes."""
         self._urls = urls = self._resources.sessions.addresses(listener := self.call.listener)
         self._output.add(_info(self._resources, listener, connect_urls=urls, ldm=True))
 

@@ -23,7 +23,7 @@ QUEUE_REPLY: Final = "$reply."
 ORIGINAL: Final = b"nats:"
 _PROPERTIES: Final = {"Content-Type": "content_type", "Correlation-Id": "correlation_id"}
 _LITERAL_HASH: Final = "# "
-"""Stands for the token `#`, which is a wildcard in the core. No subject contains a space."""
+"""Replaces the subject token `#`, which is a wildcard in the core. No real subject contains a space."""
 _NOT_IN_SUBJECT: Final = re.compile(r"[ \t\r\n]|(?<![^.])(?![^.])")
 """Matches white space and empty tokens."""
 _NOT_IN_NAME: Final = re.compile(r"[^\w!#$%&'*+.^`|~-]|^$", re.ASCII)
@@ -44,7 +44,7 @@ def subject_of(key: str) -> bytes:
 
 
 def pattern_of(subject: bytes) -> tuple[str, str]:
-    """Return the kind and the key of a subscription. Raises NatsError."""
+    """Convert a subscription's subject to the core's match kind and binding key. Raises NatsError."""
     tokens = (key := key_of(subject)).split(".")
     if "" in tokens or ">" in tokens[:-1]:
         raise NatsError("Invalid Subject")

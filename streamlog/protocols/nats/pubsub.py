@@ -35,7 +35,7 @@ _JETSTREAM_HEADER: Final = re.compile(rb"\nNats-(Msg-Id:|Expected-)")
 
 
 class PubSub:
-    """The publisher and the subscriptions of a connection, which survives their NatsErrors."""
+    """Handles PUB, SUB and UNSUB for one connection. A NatsError from it does not end the connection."""
 
     def __init__(
         self, session: Session, output: Output, options: Options, end: Callable[[NatsError], None]
@@ -49,7 +49,7 @@ class PubSub:
         self._publisher = session.channel(OnlyPublishing(partial(_not_stored, end))).publisher
         self._previous: object = None
         self._envelope = Envelope()
-        """The previous envelope is reused, which saves routing it again."""
+        """The envelope of the previous message. Reusing it saves routing it again."""
 
     async def subscribe(self, subject: bytes, group: bytes, sid: bytes) -> None:
         """Add a subscription, unless its id is in use."""
@@ -66,7 +66,7 @@ class PubSub:
             raise _refusal(error, f"Subscription to {_quoted(subject)}{queue}") from None
 
     async def unsubscribe(self, sid: bytes, after: bytes) -> None:
-        """End a subscription now, or once it has had a number of messages in all."""
+        """End a subscription now, or once it has received a total of `after` messages."""
         await self._publisher.until_stored()
         if (subscription := self._by_sid.get(sid)) is not None:
             self._live.unsubscribe(subscription, int(after or 0))
@@ -74,7 +74,7 @@ class PubSub:
                 del self._by_sid[sid]
 
     async def until_may_publish(self, subject: bytes) -> None:
-        """Wait for the earlier subscriptions, and for flow control."""
+        """Wait until all nodes know the earlier subscriptions, and flow control allows publishing."""
         if not self._live.is_settled:
             await self._live.until_settled()
         await self._live.until_routable(messages.key_of(subject))
@@ -118,13 +118,13 @@ class PubSub:
         return self._envelope
 
     def _has_no_responder(self, request: Envelope, reply: bytes, tokens: list[bytes]) -> bool:
-        """Return whether nobody can answer a request, and its client would hear of that."""
+        """Return whether nobody can answer a request, and its client wants to be notified of that."""
         if not self._options.no_responders or (all(tokens) and self._is_heard(request)):
             return False
         return bool(self._live.matching(messages.key_of(reply)))
 
     def _is_heard(self, request: Envelope) -> bool:
-        """Return whether a client of any protocol may get a request. A topic never answers."""
+        """Return whether a client of any protocol may receive a request. A bound topic does not count."""
         if request.exchange and self._live.has_receivers(request.routing_key):
             return True
         return any(to.kind not in (LIVE, TOPIC) for to in self._publisher.destinations_of(request))

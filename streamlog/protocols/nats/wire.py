@@ -34,7 +34,7 @@ _ARGUMENTS: Final = {
 
 
 class NatsError(Refusal):
-    """An error of which the client gets only `text`, because clients compare it with known ones.
+    """A NATS error. The client gets only `text`, because clients compare that with known errors.
 
     Most clients never reconnect after an unknown error. So an error without a text is only logged.
     """
@@ -46,11 +46,11 @@ class NatsError(Refusal):
 
 
 class Operation(NamedTuple):
-    """An operation, whose payload may not have arrived yet."""
+    """One parsed NATS operation, such as PUB or SUB. Its payload may not have arrived yet."""
 
     name: bytes
     arguments: tuple[bytes, ...]
-    """An optional argument that was left out is empty."""
+    """The operation's arguments. An optional argument that was left out is empty."""
     headers_at: int
     body_at: int
     end: int

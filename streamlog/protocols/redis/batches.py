@@ -1,9 +1,9 @@
 """Serves MULTI, EXEC and DISCARD, with which many clients wrap their pipelines.
 
-Nothing runs before EXEC, and nothing runs at all if a command could not be queued. Consecutive
-additions, pushes and acknowledgements count together or not at all, and a PUBLISH among them follows
-their commit. Any other command runs between two such commits. Unlike in Redis, other clients' commands
-may run meanwhile.
+Nothing runs before EXEC, and nothing runs at all if a command could not be queued. Consecutive XADDs,
+pushes and XACKs are committed together or not at all, and a PUBLISH among them follows their commit.
+Any other command runs between two such commits. Unlike in Redis, other clients' commands may run
+meanwhile.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ class Batch:
         return _QUEUED
 
     def close(self) -> None:
-        """Drop the commands."""
+        """Drop the queued commands, and leave the MULTI state."""
         self._client.holding.give(self._size)
         self.commands, self._size = [], 0
         self.is_open = self.has_failed = False

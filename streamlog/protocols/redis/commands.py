@@ -28,13 +28,16 @@ StateT = TypeVar("StateT")
 
 @dataclass(frozen=True, slots=True)
 class Later:
-    """The reply to a write that has begun. `result` is called once, unless the connection ends."""
+    """The deferred reply to a write that has begun.
+
+    `result` is called once, unless the connection ends.
+    """
 
     result: Callable[[], Awaitable[Reply]]
 
     @classmethod
     def of(cls, count: Callable[[], int]) -> Later:
-        """Return the reply for a number that is known without waiting, once it is asked for."""
+        """Return a deferred integer reply. `count` is called, without waiting, when the reply is due."""
 
         async def result() -> Reply:
             return count()
@@ -44,13 +47,16 @@ class Later:
 
 @dataclass(frozen=True, slots=True)
 class Command:
-    """A row of a table, whose key is a lower-case name such as "xadd" or "xgroup|create"."""
+    """The handler and properties of one Redis command.
+
+    Tables list it under a lower-case name such as "xadd" or "xgroup|create".
+    """
 
     run: Callable[[Client, list[bytes]], Awaitable[Reply | Later]]
     arity: int
-    """The number of words with the name and any subcommand, as in Redis. A minimum is negative."""
+    """The number of words, including the name and any subcommand. As in Redis, -N means at least N."""
     pipeline: str = ""
-    """Consecutive commands with the same value here begin without waiting for each other's `Later`.
+    """The command's pipeline group. Consecutive commands of one group do not wait for each other.
 
     They begin only when `flow.may_publish` is true. Other commands wait for all earlier replies.
     """
@@ -63,7 +69,7 @@ class Command:
 
 
 class Client(Protocol):
-    """A connection, as a command sees it."""
+    """The interface of a Redis connection that command handlers use."""
 
     call: Call
     version: int
@@ -74,58 +80,64 @@ class Client(Protocol):
     holding: Holding
     subscriptions: int
     is_in_batch: bool
-    """Whether EXEC is running the command, which then must not wait for messages."""
+    """Whether the current command runs inside EXEC, where it must not wait for messages."""
     bundle: Bundle | None
-    """The commit that EXEC is preparing. A `Later` that depends on it is asked only if it succeeds."""
+    """The transaction that EXEC is preparing, if any.
+
+    A `Later` that depends on it is resolved only if its commit succeeds.
+    """
 
     @property
     def session(self) -> Session:
-        """The session, which exists for every command without the flag `no_auth`."""
+        """The messaging session, which exists for every command without the flag `no_auth`."""
 
     @property
     def output(self) -> Output:
-        """The output, for messages that are not replies."""
+        """The connection's output, for messages that are not replies."""
 
     @property
     def has_left(self) -> bool:
         """Whether the client is gone, so that nothing should be taken from a queue for it."""
 
     def state(self, create: Callable[[Client], StateT]) -> StateT:
-        """Return the session's one result of `create`. Its `close`, if any, is called at the end."""
+        """Return the session's state object that `create` makes, creating it on first use.
+
+        Its `close` method, if it has one, is called when the session ends.
+        """
 
     def blocking(self, timeout_s: float) -> AbstractAsyncContextManager[None]:
-        """Return a block for waiting, which is left silently after the timeout, unless that is 0.
+        """Return a context for a blocking wait, which ends silently after the timeout (0 means never).
 
-        The command is cancelled if the client leaves. During EXEC, the block ends at its first wait.
+        The command is cancelled if the client leaves. During EXEC, the context ends at its first wait.
         """
 
     async def run_batch(self, commands: list[tuple[str, list[bytes]]]) -> None:
         """Run commands, given by name and arguments, and send their replies as one array."""
 
     def pull(self, source: Callable[[], None]) -> None:
-        """Do what `Output.pull` does, but never in the middle of the reply to EXEC."""
+        """Call `source` once the client has room, but never in the middle of the reply to EXEC."""
 
     async def log_in(self, user: str = "", secret: str | None = None) -> None:
-        """Check a secret, or else that none is needed, and open the session."""
+        """Check the secret, or check that no secret is needed, and open the session."""
 
     def reset(self) -> None:
         """Return the connection to the state in which it began."""
 
 
 def integer(word: bytes, error: str = NOT_INTEGER) -> int:
-    """Return a signed 64-bit number in Redis's strict notation. Raises RedisError."""
+    """Parse a signed 64-bit integer in Redis's strict notation. Raises RedisError."""
     if re.fullmatch(rb"0|-?[1-9]\d{0,18}", word) and -(1 << 63) <= int(word) < 1 << 63:
         return int(word)
     raise RedisError(error)
 
 
 def shown(word: bytes) -> str:
-    """Return the start of an argument, for an error message."""
+    """Return the start of an argument as text, for an error message."""
     return word[:128].decode(errors="backslashreplace")
 
 
 def text(word: bytes, what: str) -> str:
-    """Return a name as text. Raises RedisError."""
+    """Decode an argument as UTF-8. Raises RedisError, in which `what` names the argument."""
     try:
         return word.decode()
     except UnicodeDecodeError:

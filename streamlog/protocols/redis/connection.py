@@ -33,7 +33,7 @@ from streamlog.protocols.redis.resp import RedisError, Reply
 SERVICE: Final = "Redis"
 OWED_MAX: Final = 1_000
 OWED_BYTES_MAX: Final = 1 << 20
-"""A pipeline waits for its writes after OWED_MAX commands, or this many bytes of arguments."""
+"""A pipeline waits for its pending replies after this many bytes of arguments, or OWED_MAX commands."""
 BLOCKED_INPUT_BYTES: Final = 1 << 20
 """How far to read beyond a blocking command, in order to see the end of the connection."""
 WORK_PER_TURN: Final = 64 << 10
@@ -144,6 +144,7 @@ class RedisConnection(Connection[RedisError]):
             return RedisError.of(error)
 
     async def _send_owed(self) -> None:
+        """Wait for the pending replies, and send them in order."""
         owed, self._owed, self._owed_bytes = self._owed, [], 0
         for each in owed:
             try:
@@ -195,6 +196,7 @@ class RedisConnection(Connection[RedisError]):
                 watching.cancel()
 
     async def _watch(self) -> None:
+        """End the connection if the client disconnects while a command is blocked."""
         if not await self._stream.fill(BLOCKED_INPUT_BYTES):
             self.end(HangUp())
 

@@ -26,7 +26,7 @@ from streamlog.protocols.redis.resp import NULL_ARRAY, OK, RedisError, Reply
 from streamlog.protocols.redis.streams import entry_reply, find_stream, parse_id, parse_range
 
 GIVE_BACK_S: Final = 1.0
-"""How long the error of a failed read waits until its entries can be read again."""
+"""How long a failed read delays its error, so that its entries are returned to the group first."""
 _ALL: Final = (1 << 32) - 1
 _NO_KEY: Final = (
     "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use"
@@ -44,7 +44,7 @@ _Handler = Callable[[Client, list[bytes]], Awaitable[Reply]]
 
 
 def _or_else(run: _Handler, no_group: str | int, no_key: str = "") -> _Handler:
-    """Give a handler its answer for a missing group, which is a number or the text of an error."""
+    """Wrap a handler with its reply for a missing group, which is a number or the text of an error."""
 
     async def handler(client: Client, words: list[bytes]) -> Reply:
         try:
@@ -220,7 +220,7 @@ async def _claim(client: Client, words: list[bytes]) -> Reply:
 
 
 async def _acknowledge(client: Client, words: list[bytes]) -> Later | int:
-    """Begin at once, so that pipelined acknowledgements share a commit."""
+    """Handle XACK. The work begins at once, so that pipelined acknowledgements share a commit."""
     group, ids = _group(client, *words[:2]), list(map(parse_id, words[2:]))
     if client.bundle:
         try:

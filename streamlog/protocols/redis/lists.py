@@ -84,7 +84,10 @@ async def _blocking_pop(end: End, client: Client, arguments: list[bytes]) -> Rep
 
 
 def limited(keys: list[bytes]) -> list[bytes]:
-    """Return the keys of a command, each of which may need a call to another node. Raises RedisError."""
+    """Return a command's keys, or raise RedisError if there are more than KEYS_MAX.
+
+    The limit exists because each key may need a call to another node.
+    """
     if len(keys) > KEYS_MAX:
         raise RedisError(f"ERR the command names {len(keys):,} keys, and the limit is {KEYS_MAX}")
     return keys
@@ -97,7 +100,10 @@ def _begin(client: Client, end: End) -> Pop:
 
 
 def _send(client: Client, pop: Pop, reply: Reply) -> Reply:
-    """Write a reply, and only then remove its elements. All earlier replies have been sent."""
+    """Write a pop's reply, and remove its elements from the list only once the reply is sent.
+
+    All earlier replies have been sent already.
+    """
     client.output.add_tracked(resp.encode(reply, client.version), pop.acknowledge)
     pop.elements.clear()
     return NO_REPLY

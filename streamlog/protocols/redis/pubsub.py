@@ -96,6 +96,8 @@ async def _unsubscribe(kind: str, client: Client, names: list[bytes]) -> Reply:
 
 
 class _Publishing:
+    """Handles the PUBLISH commands of one connection."""
+
     def __init__(self, client: Client) -> None:
         refusals: dict[int, StreamlogError] = {}
         listener = OnlyPublishing(lambda numbers, why: refusals.update(dict.fromkeys(numbers, why)))
@@ -103,7 +105,7 @@ class _Publishing:
         self._publisher = client.session.channel(listener).publisher
         self._name: bytes | None = None
         self._envelope = Envelope()
-        """The previous envelope is reused, which saves routing it again."""
+        """The envelope of the previous message. Reusing it saves routing it again."""
 
     def publish(self, name: bytes, body: bytes) -> Later:
         if name != self._name:

@@ -39,7 +39,7 @@ class RedisError(Refusal):
 
     @classmethod
     def of(cls, error: StreamlogError | RedisError) -> RedisError:
-        """Translate an error of the node."""
+        """Convert an error to a new RedisError, with the prefix ERR, NOPERM or NOAUTH."""
         if isinstance(error, RedisError):
             return cls(str(error), Reason[error.code.name])  # The copy has no traceback.
         code = "NOPERM" if error.reason is Reason.PERMISSION_DENIED else "ERR"
@@ -58,7 +58,10 @@ class Encoded:
 Reply: TypeAlias = (
     "bytes | str | int | Encoded | RedisError | Sequence[Reply] | Mapping[Any, Reply] | None"
 )
-"""Bytes and text are bulk strings. A mapping is a map in RESP3, and a flat array in RESP2."""
+"""The type of any Redis reply.
+
+Bytes and text are bulk strings. A mapping is a map in RESP3, and a flat array in RESP2.
+"""
 
 
 def status(text: str) -> Encoded:
@@ -67,7 +70,7 @@ def status(text: str) -> Encoded:
 
 
 def verbatim(text: str) -> Encoded:
-    """Return text that redis-cli prints without quotes."""
+    """Return a verbatim string reply, which redis-cli prints without quotes."""
     data = text.encode()
     return Encoded(encode(data, 2), b"=%d\r\ntxt:%b\r\n" % (len(data) + 4, data))
 
@@ -100,7 +103,7 @@ def encode(reply: Reply, version: int) -> bytes:
 
 
 class Limits(NamedTuple):
-    """How large a command may be, and the word that Redis's errors use for a larger one."""
+    """The size limits of a command, and the adjective that Redis's error uses when one is exceeded."""
 
     arguments: int
     argument_bytes: int
@@ -113,16 +116,19 @@ AFTER_LOGIN: Final = Limits(ARGUMENTS_MAX, BODY_BYTES_MAX, COMMAND_BYTES_MAX, "i
 
 
 class Decoder:
-    """Takes commands from the start of a buffer. It cannot be used again after an error."""
+    """Parses Redis commands from the start of a buffer. It cannot be used again after an error."""
 
     def __init__(self) -> None:
         self._words: list[bytes] = []
         self._count = self._searched = 0
         self.held_bytes = 0
-        """The memory of the arguments that were taken for a command that is still incomplete."""
+        """The memory of the arguments that were parsed so far for an incomplete command."""
 
     def take(self, buffer: bytearray, limits: Limits) -> list[bytes] | None:
-        """Return a command, which may be empty, or None if it is incomplete. Raises RedisError."""
+        """Remove the next command from the buffer, and return its words, of which there may be none.
+
+        Return None if the command is incomplete. Raises RedisError.
+        """
         if not self._count:
             if not buffer.startswith(b"*"):
                 return self._inline(buffer)

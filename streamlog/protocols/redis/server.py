@@ -11,7 +11,7 @@ from streamlog.protocols.redis.pubsub import Subscriptions
 from streamlog.protocols.redis.resp import OK, RedisError, Reply, status, verbatim
 
 REDIS_VERSION: Final = "7.2.0"
-"""The release whose replies are followed. Clients choose their commands by it."""
+"""The version of Redis that the node reports and imitates. Clients choose their commands by it."""
 NAME_BYTES_MAX: Final = 255
 
 

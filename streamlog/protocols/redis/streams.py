@@ -60,13 +60,13 @@ def parse_range(low: bytes, high: bytes) -> tuple[EntryId, EntryId]:
 
 
 def entry_reply(entry: Entry) -> Reply:
-    """Return an entry as its id and its fields. Replies have many, so this encodes it directly."""
+    """Encode a stream entry as its id and its fields. This skips `encode`, because replies have many."""
     at, fields = bytes(entry.id), [b"$%d\r\n%b\r\n" % (len(each), each) for each in entry.fields]
     return Encoded(b"*2\r\n$%d\r\n%b\r\n*%d\r\n%b" % (len(at), at, len(fields), b"".join(fields)))
 
 
 async def find_stream(client: Client, key: bytes, verb: str) -> Stream | None:
-    """Do what `Streams.find` does, but raise RedisError if the key is that of a list."""
+    """Return the stream with this key, or None. Raises RedisError if the key belongs to a list."""
     if (stream := await client.session.streams.find(key, verb)) is None:
         await _check_no_list(client, key)
     return stream

@@ -40,7 +40,7 @@ from streamlog.protocols.servicebus.sessions import OPERATIONS as SESSION_OPERAT
 
 SERVICE: Final = "SERVICEBUS"
 IDLE_MS: Final = 360_000
-"""This exceeds the longest lock, because a client may be silent while it processes a message."""
+"""The idle timeout. It exceeds the longest lock, because a client may be silent while it works."""
 FRAMES_BEFORE_LOGIN_MAX: Final = 100
 OPERATIONS: Final[dict[str, Operation]] = {
     **rules.OPERATIONS,
@@ -226,7 +226,7 @@ class ServiceBusConnection(Amqp1Connection):
 
 @contextmanager
 def _advising(why: str = "") -> Iterator[None]:
-    """Add to a refused login how a connection string must look. `why` replaces the node's reason."""
+    """Add advice about the connection string to a refused login. `why` replaces the node's reason."""
     try:
         yield
     except StreamlogError as error:
@@ -236,7 +236,10 @@ def _advising(why: str = "") -> Iterator[None]:
 
 
 def _credential_in(token: Any) -> Signature | str | None:
-    """Return a token's signature, or the API key or JWT that it is or has in place of a signature."""
+    """Return the signature, API key or JWT in a `put-token` body, or None if it has none of them.
+
+    An API key or a JWT may be the whole token, or may stand in the place of its signature.
+    """
     if isinstance(token, bytes):
         token = token.decode(errors="replace")
     if not isinstance(token, str) or len(token) > HANDSHAKE_BYTES_MAX:

@@ -24,14 +24,14 @@ def not_allowed(why: str) -> Amqp1Error:
 
 
 def lock_lost() -> Amqp1Error:
-    """Return the error for a message that the connection does not hold."""
+    """Return the error for settling or renewing a message whose lock the connection does not hold."""
     why = "the message's lock has expired, or the message was settled, or its receiver was closed"
     return Amqp1Error(Condition.MESSAGE_LOCK_LOST, why)
 
 
 @contextmanager
 def finding(entity: str, *, is_topic: bool = False) -> Iterator[None]:
-    """Report a missing queue with the words that the SDKs search for."""
+    """Translate a missing queue in the block into the error text that Azure's SDKs search for."""
     try:
         yield
     except StreamlogError as error:

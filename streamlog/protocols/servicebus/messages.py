@@ -61,7 +61,7 @@ def unbatched(data: bytes, message_format: int | None) -> list[bytes]:
 
 
 def incoming(data: bytes, to: Address, now_ms: int, user: str) -> tuple[Envelope, bytes]:
-    """Return the envelope and the value of a message. Raises Amqp1Error and StreamlogError."""
+    """Convert a client's message to an envelope and a body. Raises Amqp1Error and StreamlogError."""
     message = Sections(data, may_end_with_hop=True)
     if late_at := message.late_hop_at:  # Python's SDK puts the delivery annotations last.
         data = data[: message.kept_at] + data[late_at:] + data[message.kept_at : late_at]

@@ -22,11 +22,11 @@ from streamlog.protocols.servicebus.messages import Stored, outgoing
 from streamlog.v1.record_pb2 import Record
 
 ENDED_LOCKS_KEPT: Final = 100
-"""A link forgets the locks that have ended once they outnumber the others by this many."""
+"""A link forgets its ended locks once they outnumber its active locks by this many."""
 
 
 class Receiver(Consumer):
-    """A link from one entity."""
+    """A link on which a Service Bus client receives from one queue or subscription."""
 
     attaches_slowly = False
     """Whether `_subscribe` may wait for a long time, so that it needs a task of its own."""
@@ -36,7 +36,7 @@ class Receiver(Consumer):
     ) -> None:
         super().__init__(window, handle, unsettled)
         self.entity, self.properties = entity, dict[Symbol, Any]()
-        """The properties of the node's attach."""
+        """The link properties that the node sends in its `attach` frame."""
         self.tokens: dict[int, bytes] = {}
         """The lock tokens of the messages that were sent, by their numbers in the channel."""
         self._unsent: dict[int, tuple[Position, Lock | None]] = {}

@@ -77,7 +77,10 @@ Operation = Callable[[Request], Awaitable[Response]]
 
 
 class Responses(Link):
-    """A link on which the node responds. Responses that wait for credit count as held memory."""
+    """A link on which the node sends responses to `$cbs` and `$management` requests.
+
+    Responses that wait for credit count against the connection's memory limit.
+    """
 
     def __init__(self, window: Window, handle: int, address: str) -> None:
         super().__init__(window, handle)
@@ -126,7 +129,10 @@ class Responses(Link):
 
 
 class Requests(Inbound):
-    """A link on which the client asks. The link for the responses must be in the same session."""
+    """A link on which the client sends requests to `$cbs` or `$management`.
+
+    The link for the responses must be in the same session.
+    """
 
     bytes_max = REQUEST_BYTES_MAX
 

@@ -30,7 +30,7 @@ _FIELDS: Final = (
     "correlation-id", "message-id", "to", "reply-to", "label", "session-id", "reply-to-session-id",
     "content-type",
 )  # fmt: skip
-"""The names of SYSTEM_PROPERTIES in a request."""
+"""The key under which a request's correlation filter has each of SYSTEM_PROPERTIES."""
 
 
 async def _add(request: Request) -> Response:

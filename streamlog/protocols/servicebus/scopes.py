@@ -29,7 +29,10 @@ def scope_of(signature: Signature) -> str:
 
 
 class Scopes:
-    """The verified signatures of one connection, which one API key has made."""
+    """The addresses that a connection's verified signatures cover, with their expiry times.
+
+    All of the signatures were made with the same API key.
+    """
 
     def __init__(self, key_id: str) -> None:
         self.key_id = key_id

@@ -22,7 +22,10 @@ from streamlog.protocols.servicebus.messages import MESSAGE_BYTES_MAX, incoming,
 
 
 async def destination_of(client: Client, entity: str) -> Address:
-    """Return the queue of this name, or else the topic, if the client may send to it."""
+    """Return the address of the queue with this name, or else of the topic.
+
+    Raises an error unless the client may send to it.
+    """
     if is_dead_letter_queue(entity) or topic_of(entity):
         raise not_allowed(f"cannot send to {entity!a:.260}; send to its queue or topic instead")
     topology, key = await client.session.core.current(), (client.session.vhost, entity)
@@ -34,7 +37,7 @@ async def destination_of(client: Client, entity: str) -> Address:
 
 
 async def read_all(client: Client, to: Address, batch: list[bytes]) -> list[tuple[Envelope, bytes]]:
-    """Check and convert messages. Raises Amqp1Error and StreamlogError."""
+    """Validate messages, and convert them to envelopes and bodies. Raises Amqp1Error, StreamlogError."""
     core, messages = client.session.core, []
     queue = core.mirror.topology.queues.get((client.session.vhost, to.key))
     needs_session = queue and queue_options(queue.arguments).requires_session
@@ -61,7 +64,10 @@ class Inbound(Incoming):
 
 
 class Sender(Inbound, NoListener):
-    """A link to one entity. It is the listener of its channel."""
+    """A link on which a Service Bus client sends to one queue or topic.
+
+    It is the listener of its own channel of the core.
+    """
 
     bytes_max = MESSAGE_BYTES_MAX
 

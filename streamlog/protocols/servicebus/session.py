@@ -33,7 +33,7 @@ from streamlog.serving.error_mapping import to_streamlog_error
 
 
 class Owner(Protocol):
-    """The connection, as its sessions see it."""
+    """The methods of a Service Bus connection that its AMQP sessions use."""
 
     def require_token(self, address: str) -> None:
         """Raise Amqp1Error unless the connection has sent a token for this address."""
@@ -57,7 +57,7 @@ class _Refused(Link):
 
 
 class _Answer(NamedTuple):
-    """The answer to a settlement, which is the refusal unless `is_committed` turns out true."""
+    """The pending answer to a settlement: `state` if `is_committed` turns out true, or else `refusal`."""
 
     first: int
     last: int
@@ -67,7 +67,7 @@ class _Answer(NamedTuple):
 
 
 class ServiceBusSession(AmqpSession):
-    """One AMQP session, which has nothing to do with the message sessions of Service Bus."""
+    """One AMQP session of a Service Bus client. It is unrelated to Service Bus's message sessions."""
 
     def __init__(self, client: Client, channel: int, begin: Composite, owner: Owner) -> None:
         super().__init__(client, Transactions(), channel, begin)

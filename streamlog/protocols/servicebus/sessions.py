@@ -26,10 +26,13 @@ FILTER: Final = Symbol("com.microsoft:session-filter")
 WAIT_MS: Final = 60_000
 """How long an attach waits for a session, unless its client names a time."""
 WAIT_MS_MIN: Final = 500
-"""A shorter wait might end before the lock of an available session is committed."""
+"""The shortest wait for a session. Less might not suffice to commit an available session's lock."""
 LATE_DETACH_S: Final = 2.0
-"""A receiver with nothing to settle hears this much later that its lock has ended. One that waits
-for messages for just as long as its lock lasts can then close without an error, as in Azure."""
+"""How long after the end of its lock a receiver with nothing to settle is detached.
+
+A receiver that waits for messages for just as long as its lock lasts can then close without an error,
+as in Azure.
+"""
 _LOCKED_UNTIL: Final = Symbol("com.microsoft:locked-until-utc")
 _EPOCH_TICKS: Final = 621_355_968_000_000_000
 """The start of 1970 in the ticks of .NET, which count 100 nanoseconds from the year 1."""
@@ -44,7 +47,7 @@ _CONDITIONS: Final = {
 
 
 class SessionReceiver(Receiver):
-    """A link from one session of an entity. The session's lock covers all its messages."""
+    """A link on which a client receives one message session. The session's lock covers its messages."""
 
     attaches_slowly = True
     held: HeldSession | None = None

@@ -69,9 +69,9 @@ class StompConnection(Connection[StompError]):
         self._is_connected = self._has_settled = False
         self._client_beat_ms = self._node_beat_ms = self._work = 0
         self._receipts: list[tuple[str, range]] = []
-        """The receipts that are owed, each with the number of the message that its frame sent."""
+        """The receipts to be sent, each with the numbers of the messages that its frame published."""
         self._refused: tuple[int, StreamlogError] | None = None
-        """The earliest message that a destination has refused."""
+        """The number and the error of the earliest message that a destination has refused."""
 
     async def _serve(self) -> None:
         session = await self._connect(await self._read())

@@ -26,7 +26,11 @@ _ESCAPES: Final = {
     version: {0: "?"} | {ord(raw): code for code, raw in _UNESCAPED.items() if raw in escaped}
     for version, escaped in zip(VERSIONS, ("\n", "\n:\\", "\n:\\\r"), strict=True)
 }
-"""No version can express a null, nor 1.0 a line end, but these must not break the frame."""
+"""The table that escapes header text, for each STOMP version.
+
+No version can express a null, and 1.0 cannot express a line end. They are replaced anyway, so that they
+cannot break the frame.
+"""
 
 
 def invalid(why: str) -> StreamlogError:
@@ -36,14 +40,17 @@ def invalid(why: str) -> StreamlogError:
 
 @dataclass(slots=True)
 class Frame:
-    """A client's frame. Its methods read the first of some synonymous headers that it has."""
+    """A STOMP frame from a client.
+
+    The methods that read a header take several synonymous names, and use the first one that is present.
+    """
 
     command: str
     headers: dict[str, str]
     body: bytes = b""
 
     def text(self, *names: str, default: str | None = None) -> str:
-        """Return a short header. Without a default, it is required."""
+        """Return a header's value, which must be short. Without a default, the header is required."""
         for name in names:
             if (value := self.headers.get(name)) is not None:
                 if len(value) > ID_LENGTH_MAX:
@@ -70,7 +77,7 @@ class Frame:
 
 
 class Decoder:
-    """Takes frames out of a connection's buffer, without searching its bytes again as it grows."""
+    """Parses STOMP frames from a connection's buffer, without searching the same bytes twice."""
 
     def __init__(self) -> None:
         self.version = ""

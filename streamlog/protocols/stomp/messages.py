@@ -16,7 +16,7 @@ from streamlog.protocols.messaging.replies import reply_address, reply_target
 from streamlog.protocols.stomp.frames import Frame, invalid
 
 TEXT: Final = b"text:"
-"""The `original` of a message without content-length, which is text by ActiveMQ's rule."""
+"""The envelope's `original` for a message without content-length, which ActiveMQ treats as text."""
 _TEXTS: Final = {
     "content-type": "content_type",
     "content-encoding": "content_encoding",

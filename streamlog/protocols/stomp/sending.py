@@ -1,4 +1,4 @@
-"""Handles the frames that can be part of a transaction, and those that begin and end one."""
+"""Handles the STOMP frames SEND, ACK and NACK, and the transactions that they can be part of."""
 
 from __future__ import annotations
 
@@ -15,7 +15,10 @@ TRANSACTIONS_MAX: Final = 100
 
 
 class Sending:
-    """The messages and acknowledgements of a connection. Its methods raise StreamlogError."""
+    """Handles one connection's SEND, ACK and NACK frames, and its transactions.
+
+    Its methods raise StreamlogError.
+    """
 
     def __init__(
         self, channel: Channel, subscriptions: Subscriptions, holding: Holding, user: str

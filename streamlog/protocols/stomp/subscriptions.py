@@ -32,11 +32,14 @@ class _Subscriber(NamedTuple):
     address: Address
     interest: Interest
     cumulative: deque[int] | None
-    """The unacknowledged deliveries, in the mode in which an ACK includes the earlier ones."""
+    """The unacknowledged deliveries in the mode `client`, where an ACK covers earlier ones, or None."""
 
 
 class Subscriptions:
-    """The receiving side of a connection. Its methods raise StreamlogError."""
+    """Keeps one STOMP connection's subscriptions, temporary queues and unacknowledged deliveries.
+
+    Its methods raise StreamlogError.
+    """
 
     def __init__(self, channel: Channel, version: str, client_id: str) -> None:
         self._channel, self._version, self._client_id = channel, version, client_id
@@ -48,7 +51,10 @@ class Subscriptions:
         self._temporary: dict[str, str] = {}
 
     async def address_of(self, frame: Frame) -> Address:
-        """Return the destination of a SEND or a SUBSCRIBE. This creates a short-lived queue."""
+        """Return the destination of a SEND or a SUBSCRIBE.
+
+        A temporary, exclusive or auto-delete queue is created here if necessary.
+        """
         if (text := frame.text("destination")).startswith(TEMPORARY):
             if text not in self._temporary:
                 if len(self._temporary) >= TEMPORARY_MAX:
@@ -156,14 +162,14 @@ class Subscriptions:
             yield encode(self._version, "MESSAGE", headers | headers_of(envelope, body), body)
 
     def numbers_of(self, frame: Frame) -> list[int]:
-        """Return the delivery that an ACK or a NACK names, unless it needs no answer any more."""
+        """Return the delivery number that an ACK or a NACK names, or nothing if it is settled already."""
         text = frame.text("id", "message-id")
         if (number := text.removeprefix(self._prefix)) == text or not number.isdecimal():
             raise invalid(f"the message {text[:60]!a} was not delivered on this connection")
         return [int(number)] if int(number) in self._unacknowledged else []
 
     def take(self, number: int) -> list[int]:
-        """Return and forget all deliveries that an answer to this one settles."""
+        """Remove and return the numbers of all deliveries that an ACK or NACK of this one settles."""
         if (of := self._unacknowledged.get(number)) is None:
             return []
         numbers = [number] if of.cumulative is None else []

@@ -27,7 +27,7 @@ FILTER_ANY: Final = 1
 MATCH, LITERAL, PREFIXED = 2, 3, 4
 DENY, ALLOW = 2, 3
 IDEMPOTENT_WRITE: Final = 12
-"""Every user has this permission, so a grant of it is not stored."""
+"""Kafka's operation IDEMPOTENT_WRITE. Every user has this permission, so a grant of it is not stored."""
 
 
 class _Binding(NamedTuple):

@@ -36,7 +36,7 @@ from streamlog.v1 import admin_service_pb2 as pb
 TOPIC, BROKER = 2, 4
 SET, DELETE, APPEND, SUBTRACT = range(4)
 _OF_TOPIC, _OF_BROKER, _DEFAULT = 1, 4, 5
-"""Sources of a value."""
+"""Kafka's codes for the source of a setting's value: the topic, the broker, or the default."""
 _LONG: Final = 5
 _TYPES: Final = {
     1: (".enable", ".disable", "preallocate"),  # Boolean.
@@ -68,7 +68,7 @@ _TOPIC_DEFAULTS: Final = {
 
 
 def topic_configs(overrides: Mapping[str, str], replication_factor: int) -> list[Config]:
-    """Describe a topic with these overrides by Kafka's names, with the values that were declared."""
+    """Describe a topic's settings by Kafka's names. A value that a client declared is shown as given."""
     config = TopicConfig.from_stored(overrides)
     declared = declared_values(overrides.items(), config, replication_factor)
     native = config.overrides()
@@ -83,8 +83,10 @@ def topic_configs(overrides: Mapping[str, str], replication_factor: int) -> list
 
 
 def is_from_older_node(error: StreamlogError) -> bool:
-    """Return whether the metadata leader has refused a declared value because its release cannot
-    remember any. The change is then repeated without them, so that a rolling upgrade fails nothing."""
+    """Return whether the metadata leader refused a change because it is too old to store declared values.
+
+    The caller then repeats the change without them, so that it succeeds during a rolling upgrade.
+    """
     return error.reason is Reason.INVALID_CONFIG and is_declaration(error.metadata.get("key", ""))
 
 
@@ -229,6 +231,7 @@ def _resource(entry: Any) -> tuple[int, str]:
 
 
 async def _check_broker(request: Request[Any], kind: int, name: str, ids: Sequence[int]) -> None:
+    """Check that the resource is a broker with one of these ids, and that the user may describe it."""
     if kind != BROKER:
         raise invalid(f"resource type {kind} has no settings: only topics and brokers do")
     if name not in ("", *map(str, ids)):

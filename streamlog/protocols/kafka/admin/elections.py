@@ -53,7 +53,10 @@ class Elections:
         self._leader_calls.register(_METHOD, Empty, self._hand_over)
 
     async def elect(self, request: Request[ElectLeadersRequest]) -> ElectLeadersResponse:
-        """Hold the elections. As in Kafka, an answer for all partitions omits those needing none."""
+        """Answer ElectLeaders.
+
+        As in Kafka, the response to a request for all partitions omits the ones that need no election.
+        """
         body = request.body
         if body.election_type not in (PREFERRED, UNCLEAN):
             raise invalid(f"the election type is {body.election_type}; use 0 (preferred) or 1")
@@ -88,7 +91,7 @@ class Elections:
     def _initial_result(
         self, partition: Partition | None, election_type: int
     ) -> tuple[ErrorCode, str]:
-        """Return the result if nothing is done. It is REQUEST_TIMED_OUT where an election is due."""
+        """Return a partition's result before any election. REQUEST_TIMED_OUT means that one is needed."""
         if partition is None:
             return ErrorCode.UNKNOWN_TOPIC_OR_PARTITION, "the partition does not exist"
         leader = self._leader_calls.leader_of((partition.topic_id, partition.number))
@@ -99,7 +102,7 @@ class Elections:
         return ErrorCode.REQUEST_TIMED_OUT, "the election did not end in time"
 
     async def _hold(self, request: Request[ElectLeadersRequest], due: list[_Election]) -> None:
-        """Hold the elections as one change: it counts against the user's quota, and is audited."""
+        """Run the elections. Together they count as one change for the user's quota and the audit log."""
         if isinstance(permit := request.call.permit, UserPermit):
             await self._access.quotas.take_soon(permit.identity.user, Usage.CHANGE, 1)
         timeout_ms = min(max(request.body.timeout_ms, ELECTION_WAIT_MS), TIMEOUT_MS_MAX)

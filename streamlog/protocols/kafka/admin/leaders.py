@@ -18,12 +18,12 @@ from streamlog.protocols.kafka.api import Parts
 ELECTION_WAIT_MS: Final = 1_000
 """How long a request that only describes topics waits for their elections."""
 ENTRIES_AT_ONCE: Final = 500
-"""After this many topics and partitions, the event loop does other work first."""
+"""A handler yields to the event loop after this many topics and partitions."""
 POLL_S: Final = 0.01
 
 
 async def await_elections(parts: Parts, topics: Iterable[Topic], wait_ms: float) -> None:
-    """Return when each partition has a leader or lacks the majority to elect one, or after `wait_ms`."""
+    """Wait until each partition has a leader or lacks the majority to elect one, at most `wait_ms`."""
     host, node_id = parts.raft, parts.settings.now.node_id
     live = host.live_nodes()
     with suppress(TimeoutError):

@@ -96,7 +96,7 @@ async def describe_cluster(
 
 
 def listed_topics(view: ClusterView, permit: Permit) -> list[Topic]:
-    """Return the answer to a request for all topics.
+    """Return the topics that a request for all topics lists for this user.
 
     Internal topics are left out: they cannot be fetched here, and a consumer's pattern would match them.
     """
@@ -271,6 +271,7 @@ class Describer:
         )
 
     async def _count_entry(self) -> None:
+        """Count one partition, and yield to the event loop after every ENTRIES_AT_ONCE."""
         self._entries += 1
         if self._entries % ENTRIES_AT_ONCE == 0:
             await asyncio.sleep(0)

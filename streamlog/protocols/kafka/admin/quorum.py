@@ -13,7 +13,7 @@ from streamlog.protocols.kafka.messages import describe_quorum as quorum
 
 METADATA_TOPIC: Final = "__cluster_metadata"
 _EPOCHS: Final = 2**31
-"""A term counts forced recoveries in its upper half, for which an epoch has no room."""
+"""A Raft term is reported modulo this. Its upper half counts forced recoveries, and fits no epoch."""
 
 
 async def describe_quorum(
@@ -42,10 +42,10 @@ async def describe_quorum(
 
 
 async def _metadata_partition(parts: Parts) -> quorum.PartitionData:
-    """Describe the replicas of the metadata.
+    """Describe the replicas of the metadata's Raft group.
 
-    Only the leader knows each replica's position, so this node asks all of them whether they have
-    what it knows to be committed. A replica that does not confirm that has an unknown position.
+    Only the leader knows each replica's position, so this node asks all replicas whether they have
+    reached its own committed offset. A replica that does not confirm this has an unknown position.
     """
     host, offset = parts.raft, parts.cluster.view.metadata_offset
     group = host.groups.get(METADATA_GROUP)

@@ -26,7 +26,7 @@ def all_nodes(partition: Partition) -> list[NodeId]:
 
 
 def adding_nodes(partition: Partition) -> list[NodeId]:
-    """Return the nodes that a move is adding, taken to be those that were assigned last.
+    """Return the nodes that a reassignment is adding, assuming that they are the ones assigned last.
 
     Only the partition's leader knows their real progress.
     """

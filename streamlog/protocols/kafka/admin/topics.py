@@ -157,8 +157,10 @@ async def delete_topics(
 
 
 async def _await_propagation(parts: Parts, names: Sequence[str], timeout_ms: int) -> None:
-    """Wait until the changed topics have leaders and all nodes know of the change, because clients
-    continue at once, at any node. The elections get half of the time that the client waits."""
+    """Wait until the changed topics have leaders, and all nodes know of the change.
+
+    Clients use the topics at once, at any node. The elections get half of the client's timeout.
+    """
     if not names:
         return
     view = parts.cluster.view

@@ -37,7 +37,7 @@ from streamlog.protocols.kafka.share.administration import ShareGroups
 from streamlog.v1 import group_service_pb2 as pb
 
 NOT_FOUND_SINCE: Final = 6
-"""Older versions of DescribeGroups describe an unknown group as dead, without an error."""
+"""The first version of DescribeGroups with an error for an unknown group. Older ones call it dead."""
 
 
 async def list_groups(
@@ -66,7 +66,7 @@ async def list_groups(
 
 
 def _listed(group: Group) -> ListedGroup:
-    """Summarize a group. One that never had a member is classic, with no protocol type."""
+    """Summarize a group for ListGroups. A group that never had a member is listed as classic."""
     if group.protocol_type or not group.assignor:
         return ListedGroup(group.name, group.protocol_type, classic_phase(group).value, "classic")
     return ListedGroup(group.name, CONSUMER, group_phase(group).name.title(), CONSUMER)
@@ -129,7 +129,7 @@ def _described(group: Group) -> DescribedGroup:
 async def delete(
     share_groups: ShareGroups, request: Request[DeleteGroupsRequest]
 ) -> DeleteGroupsResponse:
-    """Delete each group once, with its offsets. If no consumer group has the name, a share group may."""
+    """Delete each named group with its offsets. If no consumer group has a name, try a share group."""
     results = [DeletableGroupResult(name) for name in dict.fromkeys(request.body.groups_names)]
     for result in results:
         await asyncio.sleep(0)

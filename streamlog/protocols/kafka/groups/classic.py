@@ -64,9 +64,12 @@ _LOGGED: Final = (
 """Errors that are logged, because a person must act and the responses have no message field."""
 
 KAFKA_PYTHON_JOIN_S: Final = 0.5
-"""kafka-python 3.0 asks for its topics' metadata 100 ms after it subscribes. If it has become the
-leader before that, it joins again, and loses that assignment for good if `poll` times out meanwhile.
-Kafka hides this fault, because its first rebalance takes three seconds."""
+"""How long the first JoinGroup of a kafka-python member is delayed, to avoid a bug of that client.
+
+kafka-python 3.0 asks for its topics' metadata 100 ms after it subscribes. If it has become the leader
+before that, it joins again, and loses that assignment for good if `poll` times out meanwhile. Kafka
+hides this bug, because its first rebalance takes three seconds.
+"""
 
 _LOG = logging.getLogger(__name__)
 
@@ -203,6 +206,7 @@ class ClassicMembers:
         return SyncGroupResponse(0, self._code(request, error))
 
     def _code(self, request: Request[Any], error: StreamlogError) -> ErrorCode:
+        """Return Kafka's code for a member's error, and log the error if a person must act on it."""
         call, group = request.call, printable(request.body.group_id)
         if error.reason in _LOGGED and self._log_limit.allows(address_of(call), error.message):
             _LOG.warning(
@@ -226,7 +230,7 @@ def _joined(
     )
     if member_id != group.leader:
         return answer
-    # A static leader that has returned must not assign (KIP-814); older ones think they follow.
+    # A static leader that rejoins must not assign (KIP-814). Older clients are answered as followers.
     answer.skip_assignment = classic_phase(group) is ClassicPhase.STABLE
     if answer.skip_assignment and version < 9:
         answer.leader = replaced

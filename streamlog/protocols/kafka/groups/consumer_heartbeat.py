@@ -1,4 +1,7 @@
-"""Serves ConsumerGroupHeartbeat (KIP-848) by filling in omitted fields and running a Poll."""
+"""Serves ConsumerGroupHeartbeat (KIP-848).
+
+It fills in the fields that a heartbeat omits, and runs the result as the coordinator's `Poll` command.
+"""
 
 from __future__ import annotations
 
@@ -54,25 +57,28 @@ from streamlog.protocols.kafka.messages.consumer_group_heartbeat import (
 from streamlog.protocols.kafka.topic_ids import topic_id_of, uuid_of
 
 JOIN, LEAVE, AWAY = 0, -1, -2
-"""Member epochs."""
+"""The member epochs with which a member joins, leaves, or leaves temporarily as a static member."""
 ASSIGNORS: Final = {"uniform": "sticky", "range": "range"}
 """Maps Kafka's assignor names to streamlog's."""
 SETTLED_INTERVAL_MS: Final = 1_000
 UNSETTLED_INTERVAL_MS: Final = 100
 INTERVAL_MS_PER_MEMBER: Final = 5
-"""The interval grows with the group, so that a group sends at most about 200 heartbeats/s."""
+"""The heartbeat interval grows by this per member, so a group sends at most about 200 per second."""
 PATTERNS_MAX: Final = 256
 """The number of patterns whose matches are cached."""
 
 _ANCHORS: Final = re.compile(r"(?<=[(|:])\^|\$(?=[)|])")
-"""Anchors to remove. librdkafka sends `(^a.*)|(^b.*)`, but patterns always match whole names."""
+"""Matches the regex anchors to remove from a pattern, because patterns always match whole names.
+
+librdkafka sends patterns such as `(^a.*)|(^b.*)`.
+"""
 _CODES: Final = {
     Reason.STALE_MEMBER_EPOCH: ErrorCode.FENCED_MEMBER_EPOCH,
     Reason.UNKNOWN_ASSIGNOR: ErrorCode.UNSUPPORTED_ASSIGNOR,
     Reason.INVALID_PATTERN: ErrorCode.INVALID_REGULAR_EXPRESSION,
 }
 _LOGGED: Final = (ErrorCode.INVALID_REQUEST, ErrorCode.INVALID_REGULAR_EXPRESSION)
-"""Errors that are logged, because they say little without their text, which librdkafka drops."""
+"""Errors that are logged, because their code says little and librdkafka drops their message."""
 _LOG = logging.getLogger(__name__)
 
 Heartbeat = Request[ConsumerGroupHeartbeatRequest]
@@ -176,7 +182,7 @@ class ConsumerHeartbeats:
     def _readable(
         self, wanted: Subscription, catalog: TopicCatalog, permit: Permit
     ) -> Subscription:
-        """Resolve a subscription to names, so a pattern matches only topics its user may read."""
+        """Resolve a subscription to topic names. A pattern matches only topics that the user may read."""
         for name in wanted.topics:
             permit.require(name)
         matches = self._matching(wanted.pattern, catalog) if wanted.pattern else ()
@@ -237,7 +243,7 @@ def _check(body: ConsumerGroupHeartbeatRequest) -> None:
 
 
 async def _member(at: GroupCoordinator, body: ConsumerGroupHeartbeatRequest) -> Member:
-    """Return the member. It is reported as unknown only after a read barrier confirms the leader."""
+    """Return the heartbeat's member. Raise for an unknown one only after confirming the leadership."""
     name, member_id = GroupName(body.group_id), MemberId(body.member_id)
     with suppress(GroupError):
         return known_member(at.state, name, member_id)

@@ -79,7 +79,7 @@ def assignments_of(
 
 
 def as_embedded(group: Group, member: Member) -> tuple[bytes, bytes]:
-    """Encode a non-classic member's metadata and assignment, for tools that know only classic."""
+    """Encode a member's subscription and assignment as the classic protocol would, for older tools."""
     numbers: dict[str, list[int]] = {}
     for topic_id, number in sorted(member.owned):
         if view := group.topics.get(topic_id):

@@ -56,7 +56,7 @@ async def _group(
 
     code = ErrorCode.NONE
     try:
-        # A transaction that ends after this moment has its offsets in what is fetched next.
+        # This comes first, so the offsets read below include any transaction that has ended by then.
         unstable = await _unstable(parts, request, name) if request.body.require_stable else ()
         if group.topics is None:
             found = await _all(parts, request, name)
@@ -98,7 +98,7 @@ def _mark_unstable(
     *,
     of_all: bool,
 ) -> None:
-    """Replace the answers for these partitions by the code that makes a consumer ask again."""
+    """Set UNSTABLE_OFFSET_COMMIT for these partitions, which makes a consumer ask again."""
     waiting: dict[str, dict[int, OffsetFetchResponsePartitions]] = {}
     for topic_id, number in unstable:
         topic = parts.cluster.view.topic_by_id(topic_id)
@@ -116,6 +116,7 @@ def _override(
     *,
     of_all: bool,
 ) -> None:
+    """Replace some of a topic's results. New partitions are added only for a request for all topics."""
     reported = {each.partition_index: each for each in found.get(topic, ())}
     merged = reported | answers
     found[topic] = [merged[number] for number in (merged if of_all else reported)]

@@ -48,7 +48,7 @@ LOAD_CHECK_MS: Final = 50
 def find_partitions(
     parts: Parts, call: Call, name: str, numbers: list[int]
 ) -> dict[int, TopicPartition | ErrorCode]:
-    """Map each distinct number to its partition, or to the error code for this caller."""
+    """Map each partition number of a topic to its partition, or to the error code for this caller."""
     try:
         call.permit.require(name)
     except StreamlogError as error:
@@ -109,10 +109,10 @@ def offsets_in(
 
 
 async def loaded_coordinator(parts: Parts, name: str) -> Coordination[GroupCoordinator]:
-    """Find the coordinator, and let a new one load its state. Raises as `CoordinatorRouting.of` does.
+    """Find a group's coordinator, and wait while a newly elected one loads its state.
 
     Clients learn of a coordinator as soon as it is elected, and librdkafka's admin client asks it
-    only once.
+    only once. Raises as `CoordinatorRouting.of` does.
     """
     routing = parts.native.group_coordinators
     for _ in range(LOAD_WAIT_MS // LOAD_CHECK_MS):
@@ -129,7 +129,7 @@ async def _commit(
     offsets: tuple[OffsetToCommit, ...],
     user: str,
 ) -> tuple[ErrorCode, str]:
-    """Return the code for the client, and the outcome for the audit log."""
+    """Commit the offsets. Return the error code for the client, and the outcome for the audit log."""
     caller = caller_of(
         body.group_id, body.member_id, body.group_instance_id, body.generation_id_or_member_epoch
     )

@@ -23,7 +23,7 @@ Offsets = Mapping[tuple[str, int], int]
 
 
 class ResetAudit:
-    """Decides which of one connection's commits without a member go to the audit log."""
+    """Decides which of a connection's OffsetCommit requests without a member go to the audit log."""
 
     def __init__(
         self, write: Callable[[Call, Mapping[str, object], str], None], clock: Clock
@@ -35,7 +35,10 @@ class ResetAudit:
         self._offsets: dict[tuple[str, int], int] = {}
 
     def committed(self, call: Call, group: str, offsets: Offsets, outcome: str) -> None:
-        """Note a commit that has ended. `outcome` is OK, the reason of an error, or UNKNOWN."""
+        """Record a finished commit, and audit it if it may be a reset.
+
+        `outcome` is OK, the reason of an error, or UNKNOWN.
+        """
         now_ms = self._clock.monotonic_ms()
         if self._series != (group, outcome) or now_ms - self._last_ms > SERIES_GAP_MS:
             self._series, self._count, self._offsets = (group, outcome), 0, {}

@@ -1,8 +1,6 @@
-"""Converts between Kafka's record batch (magic 2) and the stored frame, which differ only in
-header.
+"""Converts between Kafka's record batch (magic 2) and the stored frame. Only their headers differ.
 
 docs/internals/formats.md has the byte layouts.
-
 `streamlog.partitions.kafka_validation` checks the records.
 """
 
@@ -68,15 +66,15 @@ class _Checked(NamedTuple):
 
 
 class ServedRun(NamedTuple):
-    """Consecutive frames in the form that a Fetch response carries."""
+    """Consecutive stored frames, converted to Kafka's batches for a Fetch response."""
 
     batches: bytes
     position: int
-    """The position of the first frame that was not taken."""
+    """The byte position of the first frame that was not converted."""
     frames: int
-    """The number of frames that were taken, including control frames."""
+    """The number of frames that were consumed, including the skipped control frames."""
     end_offset: int
-    """The offset after those frames, or 0 if there are none."""
+    """The offset after the consumed frames, or 0 if there are none."""
     records: int
     left_out_bytes: int
     """The size of the next batch if it did not fit, and otherwise 0."""
@@ -136,8 +134,10 @@ def kafka_header(header: BatchHeader, payload: bytes) -> bytes:
 def plain_batch(
     base_offset: int, times_ms: Sequence[int], records: bytes, *, gzip: bool = False
 ) -> bytes:
-    """Return a batch of uncompressed records with these timestamps, whose deltas count from the first.
-    With `gzip`, the records are compressed here."""
+    """Build a Kafka batch from encoded records and their timestamps.
+
+    The records' timestamp deltas count from the first timestamp. With `gzip`, they are compressed here.
+    """
     count, attributes = len(times_ms), CODECS.index(CODEC_GZIP if gzip else CODEC_NONE)
     if gzip:
         records = zlib.compress(records, wbits=16 + zlib.MAX_WBITS)
@@ -146,7 +146,7 @@ def plain_batch(
 
 
 class FetchedBatch(NamedTuple):
-    """The facts that are needed to read the records of a batch that this node made for an answer."""
+    """A batch of this node's own Fetch response, with the header fields needed to read its records."""
 
     base_offset: int
     end_offset: int
@@ -157,7 +157,7 @@ class FetchedBatch(NamedTuple):
 
 
 def fetched_batches(batches: bytes) -> Iterator[FetchedBatch]:
-    """Split the records of a Fetch answer. Nothing is checked."""
+    """Split the records of this node's own Fetch response into batches, without validating them."""
     at = 0
     while at < len(batches):
         base_offset, length, *_ = _UNCHECKED.unpack_from(batches, at)

@@ -52,8 +52,9 @@ TOPIC_IDS_SINCE: Final = 13
 PARTITIONS_PER_TURN: Final = 256
 BATCHES_PER_TURN: Final = 512
 TURN_BYTES: Final = 64 * 1024
-"""A request yields to the event loop after this many bytes, or as many partitions or batches as the
-limits above say.
+"""A request yields to the event loop after reading this many bytes.
+
+It also yields after PARTITIONS_PER_TURN partitions, and after BATCHES_PER_TURN batches.
 """
 
 
@@ -159,7 +160,7 @@ class _Poll:
         return find_readable_topic(self._parts, self._call, cursor.name).topic_id
 
     async def _follow(self) -> None:
-        """Find the partitions that are followed here, and wait for their leaders' watermarks."""
+        """Find the partitions to serve as a follower, and wait for their leaders' high watermarks."""
         data = self._parts.data
         asked: dict[asyncio.Future[None], None] = {}
         for count, cursor in enumerate(self._due, start=1):
@@ -174,7 +175,10 @@ class _Poll:
             await asyncio.shield(confirmed)
 
     def _is_redirected(self, partition: Partition, cursor: _Cursor) -> bool:
-        """Redirect the reader if nothing was read yet. The response is then sent without waiting."""
+        """Redirect the consumer to a replica in its rack, and return whether it was redirected.
+
+        This happens only if nothing was read yet. The response is then sent without waiting.
+        """
         if not self._rack or cursor.size_bytes or self.has_dropped:
             return False
         racks, listener = self._parts.data.racks, self._call.listener
@@ -205,7 +209,7 @@ class _Poll:
             if self._is_redirected(partition, cursor) or not has_more or self._is_over_quota:
                 return
             room = min(self._room_bytes, wanted.partition_max_bytes - cursor.size_bytes)
-            # A batch that is read and does not fit is read in vain, so the last half is not filled.
+            # Stop once half of the room is used, because reading a batch that does not fit is wasted.
             is_full = self._size_bytes and room <= cursor.size_bytes
             if (
                 not is_full
@@ -223,6 +227,7 @@ class _Poll:
                 await asyncio.sleep(0)
 
     def _check_served(self, partition: Partition, cursor: _Cursor) -> None:
+        """Raise an error unless this node may still serve the partition, as its leader or a follower."""
         data, follower = self._parts.data, cursor.follower
         offset = max(cursor.offset, partition.start)
         if not (data.racks.serves(follower, offset, self._rack) if follower else partition.leads):

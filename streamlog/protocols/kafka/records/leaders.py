@@ -41,16 +41,16 @@ def find_readable_topic(parts: Parts, call: Call, name: str) -> Topic:
 
 
 def find_leader(parts: Parts, call: Call, name: str, number: int) -> Partition:
-    """Return the local leader. Raises as `find_topic` and `Partitions.find_leader` do."""
+    """Return a partition that this node leads. Raises as `find_topic` and `Partitions.find_leader` do."""
     return parts.data.partitions.leader_in(find_topic(parts, call, name), number)
 
 
 def code_for_reader(
     parts: Parts, method: str, failure: Exception, *, by_id: bool = False
 ) -> ErrorCode:
-    """Count an error, and return its code for a consumer.
+    """Count an error in the metrics, and return the Kafka code that a consumer should get for it.
 
-    Consumers retry only a few codes, and fail on others that mean the same.
+    Consumers retry only a few codes, and fail on other codes that mean the same.
     """
     error = to_streamlog_error(failure)
     parts.counters.refuse(method, error.reason.name)

@@ -41,8 +41,10 @@ class _Message(NamedTuple):
 
 
 def batch_of(message_set: bytes) -> bytes:
-    """Return one record batch with all messages. It uses gzip, which every client reads, if any
-    message was compressed. Raises MalformedPayload."""
+    """Convert a message set to one record batch. Raises MalformedPayload.
+
+    If any message was compressed, the batch uses gzip, which every client can read.
+    """
     times_ms: list[int] = []
     records = bytearray()
     room = RECORDS_BYTES_MAX

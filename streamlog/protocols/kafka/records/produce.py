@@ -63,7 +63,7 @@ SequenceKey = tuple[str, int, int, int, int]
 
 
 class _Production(Deferred):
-    """The response to one Produce request, whose answers are filled in as its batches commit."""
+    """The response to one Produce request. Its partitions' results are filled in as batches commit."""
 
     __slots__ = ("_acks", "_budget", "_size_bytes", "_user", "topics", "unsettled")
 
@@ -72,14 +72,15 @@ class _Production(Deferred):
         self._acks, self._budget, self._user, self._size_bytes = body.acks, budget, user, 0
         self.topics: list[TopicProduceResponse] = []
         self.unsettled = 1
-        """The batches that wait for their commit, and one more until the last one is appended."""
+        """The number of batches that wait for their commit, plus 1 until the last one is appended."""
 
     async def hold(self, size_bytes: int) -> None:
-        """Take room in the node's budget until all batches are settled, even after a timeout."""
+        """Reserve memory in the node's budget. It is held until all batches end, even after a timeout."""
         await self._budget.take(size_bytes, self._user)
         self._size_bytes = size_bytes
 
     def settle_one(self) -> None:
+        """Count one batch as committed or failed. After the last one, complete the response."""
         self.unsettled -= 1
         if not self.unsettled:
             self._budget.give(self._size_bytes, self._user)
@@ -102,7 +103,7 @@ class Producers:
     def __init__(self, parts: Parts) -> None:
         self._parts = parts
         self._unacknowledged: dict[SequenceKey, Answer] = {}
-        """Answers to idempotent batches, keyed by the next batch's sequence until it arrives."""
+        """The results of unacknowledged idempotent batches, by the sequence of the batch to follow."""
 
     async def produce(self, request: Request[ProduceRequest]) -> Deferred:
         """Append the batches, and return before their commit. Each succeeds or fails on its own."""
@@ -128,7 +129,7 @@ class Producers:
     def _entries(
         self, request: Request[ProduceRequest], production: _Production
     ) -> tuple[list[Entry], int]:
-        """Give each batch a preliminary answer. Return those to append, and their cost in memory."""
+        """Give each batch a preliminary result. Return the batches to append, and their memory cost."""
         entries: list[Entry] = []
         size_bytes, refused_whole = 0, self._refusal(request)
         for topic in request.body.topic_data:
@@ -150,6 +151,7 @@ class Producers:
         return entries, size_bytes
 
     def _refusal(self, request: Request[ProduceRequest]) -> tuple[ErrorCode, str] | None:
+        """Return the error code and message if the whole request must be refused."""
         acks, state = request.body.acks, self._parts.cluster.view.state
         if transactional_id := request.body.transactional_id:
             try:
@@ -167,7 +169,7 @@ class Producers:
     async def _admit(
         self, request: Request[ProduceRequest], entries: list[Entry]
     ) -> dict[int, Exception]:
-        """Open the transaction in the batches' partitions. Return the failures by entry, from 1."""
+        """Open the transaction in each batch's partition. Return failures by entry number, from 1."""
         parts, refusals = self._parts, dict[int, Exception]()
         name, adds_itself = (
             request.body.transactional_id or "",
@@ -204,7 +206,7 @@ class Producers:
         received_ms: float,
         refusal: Exception | None,
     ) -> None:
-        """Append one batch unless it has a `refusal`, and have its answer filled in when it is settled."""
+        """Append one batch unless it has a `refusal`. Its result is set when it commits or fails."""
         parts, call, (name, batch, answer) = self._parts, request.call, entry
         before = following = None
         try:
@@ -247,7 +249,10 @@ class Producers:
     def _track_sequence(
         self, call: Call, draft: BatchDraft, answer: Answer
     ) -> tuple[Answer | None, SequenceKey]:
-        """Remember this answer. Return the previous one if it is unacknowledged, and this one's key."""
+        """Remember a batch's result, so that an error of the producer's next batch can refer to it.
+
+        Return the previous batch's result if that is unacknowledged, and the key of this batch's result.
+        """
         answers, sequence = self._unacknowledged, draft.base_sequence
         producer = call.peer, draft.producer_id, draft.topic_id, draft.partition
         following = (*producer, (sequence + draft.record_count) % SEQUENCE_COUNT)

@@ -1,4 +1,4 @@
-"""Adapts the oldest versions of Produce and Fetch to the handlers of all others.
+"""Converts the oldest versions of Produce and Fetch, so that the regular handlers can serve them.
 
 Produce 0 to 2 and Fetch 0 to 3 carry message sets instead of record batches.
 """
@@ -27,7 +27,7 @@ FETCH_BATCHES_SINCE: Final = 4
 
 
 async def convert_message_sets(parts: Parts, request: Request[ProduceRequest]) -> None:
-    """Convert message sets to batches. Those that fail are left to be refused as invalid batches."""
+    """Convert a request's message sets to batches. A malformed set stays, and is refused later."""
     for topic in request.body.topic_data:
         for data in topic.partition_data if request.call.permit.allows(topic.name) else ():
             with suppress(MalformedPayload):

@@ -88,7 +88,7 @@ def _checked(
 async def _settle_part(
     parts: Parts, request: Request[Any], session: Session, part: list[Acknowledgement]
 ) -> dict[Partition, Outcome]:
-    """Settle some acknowledgements, and return the partitions in which a lease had already ended."""
+    """Settle acknowledgements in one call. Return an error for each partition with an expired lease."""
     by_type = grouped(part, lambda each: each[2])
     settlements = [
         pb.Settlement(

@@ -20,7 +20,10 @@ DELIVERIES_MAX: Final = 2**15 - 1
 
 
 def acquired(messages: Sequence[QueueMessage]) -> tuple[bytes, list[AcquiredRecords]]:
-    """Return a batch and a range for each run of consecutive offsets with equal delivery counts."""
+    """Encode leased messages as Kafka batches, and return them with their ranges of acquired offsets.
+
+    Each run of consecutive offsets with the same delivery count becomes one batch and one range.
+    """
     by_offset = sorted({each.offset: each for each in messages}.items())
     batches, ranges = [], []
     for (_, deliveries), found in groupby(

@@ -39,8 +39,10 @@ class ShareGroups:
         self._parts, self._view, self.directory = parts, parts.cluster.view, ShareDirectory(parts)
 
     def listed(self, types: Collection[str]) -> Iterator[ListedGroup]:
-        """Yield the groups whose queues this node runs. Queues that no share consumer created are
-        included only if the client asks for share groups by their type."""
+        """Yield the share groups whose queues this node coordinates.
+
+        A queue that no share consumer created is included only if `types` asks for share groups.
+        """
         for queue in self._parts.queues.coordinators.running():
             if SHARE in types or (not types and LABEL in queue.description().definition.labels):
                 yield ListedGroup(queue.name, SHARE, self.directory.state_of(queue), SHARE)
@@ -133,8 +135,10 @@ class ShareGroups:
     async def delete_offsets(
         self, request: Request[forget.DeleteShareGroupOffsetsRequest]
     ) -> forget.DeleteShareGroupOffsetsResponse:
-        """Unbind the topics, so that the next member starts at their ends. A queue cannot lose its last
-        topic, so it is purged instead."""
+        """Unbind the topics from the group's queue, so that the next member starts at their ends.
+
+        A queue cannot lose its last topic, so in that case it is purged instead.
+        """
         name = request.body.group_id
         definition = await self._changeable(request, name)
         bound, results = bound_topics(definition), []
@@ -165,6 +169,7 @@ class ShareGroups:
         )
 
     async def _changeable(self, request: Request[Any], name: str) -> pb.QueueDefinition:
+        """Return a queue's definition. Raise an error unless it is a share group without members."""
         definition = await self._definition(request, name)
         if LABEL not in definition.labels:
             why = f"no share consumer created the queue {name}: change it with `streamlog queue`"

@@ -36,16 +36,19 @@ from streamlog.queues.v1.queues_pb2 import QueueChange
 SESSION_MS: Final = 45_000
 """A member that has sent no heartbeat for this long is not listed."""
 MEMBERS_MAX: Final = 1_000
-"""Further members of a group work, but are not listed."""
+"""The most members that are listed for a group. Further members work, but are not listed."""
 REPORT_TIMEOUT_MS: Final = 500
 OLDER_NODE_PAUSE_MS: Final = 60_000
-"""A coordinator of an earlier release logs each report as a defect, so reports pause after one."""
+"""How long reports pause after one fails at an older coordinator, which logs each as a defect."""
 STABLE, EMPTY = "Stable", "Empty"
 _VERSION: Final = 1
 
 
 class ShareDirectory(Forwarding[QueueCoordinator]):
-    """Sends and serves the calls about share groups. Its caller checks the user's permissions."""
+    """Sends queries and member reports to the coordinator of a share group, and serves them there.
+
+    Its caller checks the user's permissions.
+    """
 
     def __init__(self, parts: Parts) -> None:
         calls = parts.data.leader_calls
@@ -62,7 +65,7 @@ class ShareDirectory(Forwarding[QueueCoordinator]):
     # At the node that took the request.
 
     async def report(self, group: str, member: Member) -> None:
-        """Report a heartbeat to the coordinator. This never fails, and delays it only briefly."""
+        """Report a member to the coordinator. This never fails, and delays its heartbeat only briefly."""
         if self._clock.monotonic_ms() < self._paused_until_ms or not self._coordinators.topic.known:
             return
         payload = _wrapped(DescribedGroup(group_id=group, members=[member]))
@@ -76,7 +79,7 @@ class ShareDirectory(Forwarding[QueueCoordinator]):
                 self._paused_until_ms = self._clock.monotonic_ms() + OLDER_NODE_PAUSE_MS
 
     async def group(self, name: str) -> DescribedGroup:
-        """Return the state and the members, without their assignments. Raises StreamlogError."""
+        """Return a group's state and members, without their assignments. Raises StreamlogError."""
         to = await self._partition_of(name)
         return _unwrapped(
             await self._ask(to, "DescribeShareGroup", StringValue(value=name), BytesValue)

@@ -58,7 +58,9 @@ class ShareHeartbeats:
         self._parts, self._directory = parts, directory
         self._log_limit = LogLimit(lambda: parts.clock.monotonic_ms() / 1_000)
         self._defining = asyncio.Lock()
-        """Serializes AlterQueue, which replaces all bindings. A group's heartbeats go to one node.
+        """Serializes this node's changes of queues, because AlterQueue replaces all bindings.
+
+        A local lock is enough, because all heartbeats of a group go to one node.
         """
 
     async def handle(self, request: Heartbeat) -> ShareGroupHeartbeatResponse:

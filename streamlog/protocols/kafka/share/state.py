@@ -1,4 +1,4 @@
-"""The state of a share consumer, which lasts as long as its connection. Leases outlast both."""
+"""Holds the state of a share consumer, which ends with its connection. Its leases last longer."""
 
 from __future__ import annotations
 
@@ -6,9 +6,9 @@ from dataclasses import dataclass, field
 from math import inf
 
 OPEN, CLOSE = 0, -1
-"""Epochs of a session."""
+"""The session epochs that open and close a share session."""
 JOIN, LEAVE = 0, -1
-"""Epochs of a member."""
+"""The member epochs with which a member joins and leaves a share group."""
 
 Partition = tuple[bytes, int]
 """A topic's id in Kafka's form, and a partition number."""
@@ -47,7 +47,7 @@ class ShareConsumer:
     session: Session | None = None
 
     def named(self, group: str | None, member_id: str | None) -> ShareConsumer:
-        """Return this object, after resetting it if it belonged to another member."""
+        """Return this object for a member, after resetting it if it belonged to another member."""
         if self.name != (group, member_id):
             self.name, self.membership, self.session = (group, member_id), None, None
         return self

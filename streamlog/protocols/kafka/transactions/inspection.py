@@ -30,7 +30,7 @@ STATES: Final = {
 }
 _KNOWN_STATES: Final = (*STATES.values(), "Dead", "PrepareEpochFence")
 _NO_EPOCH: Final = -1
-"""The epoch of a coordinator, which partitions do not need."""
+"""The coordinator epoch that is reported for a producer. Partitions here do not track one."""
 
 
 async def list_transactions(
@@ -148,7 +148,10 @@ def _producers(partition: Partition) -> list[producers.ProducerState]:
 async def abort(
     parts: Parts, request: Request[markers.WriteTxnMarkersRequest]
 ) -> markers.WriteTxnMarkersResponse:
-    """Abort the transactions that the producers have open in these partitions, in all of theirs."""
+    """Serve WriteTxnMarkers, which aborts the transactions that are open in the named partitions.
+
+    Each transaction is aborted in all of its partitions.
+    """
     response = _answer(request.body, ErrorCode.NONE)
     for marker, result in zip(request.body.markers, response.markers, strict=True):
         for topic in result.topics:
@@ -181,7 +184,7 @@ def abort_refused(
 
 
 def _abort_code(error: StreamlogError) -> ErrorCode:
-    """Kafka's admin client repeats an abort only after the codes that mean a change of leader."""
+    """Return the code for a failed abort. Kafka's admin client retries only after a leader change."""
     code = code_of(error)
     if error.reason.info.retriable and code is not ErrorCode.UNKNOWN_TOPIC_OR_PARTITION:
         return ErrorCode.NOT_LEADER_OR_FOLLOWER

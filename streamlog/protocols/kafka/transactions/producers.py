@@ -127,16 +127,16 @@ def add_offsets_refused(request: _AddOffsets, error: StreamlogError) -> _Offsets
 
 
 class StagingConnections:
-    """Remembers the newest connection on which each producer of the older flow staged offsets.
+    """Remembers the newest connection on which each producer without KIP-890 sent TxnOffsetCommit.
 
-    A request that was delayed on an older one would replace the offsets of a later transaction.
+    A request that was delayed on an older connection would replace the offsets of a later transaction.
     """
 
     def __init__(self) -> None:
         self._connected_ms: dict[tuple[int, str], float] = {}
 
     def check(self, request: _Commit) -> None:
-        """Note the request's connection, or close it if the producer has used a newer one."""
+        """Record the request's connection, or close it if the producer has used a newer one."""
         key = request.body.producer_id, request.body.group_id
         if request.connected_ms < self._connected_ms.get(key, request.connected_ms):
             raise CloseConnection("the producer has sent offsets on a newer connection")
@@ -242,7 +242,7 @@ async def _check_connection(parts: Parts, request: Request[Any], name: str) -> N
 
 
 def producer_of(producer_id: int, epoch: int) -> Producer:
-    """Return the instance that a request names. Raises UNKNOWN_TRANSACTIONAL_ID."""
+    """Return the producer with a request's id and epoch. Raises UNKNOWN_TRANSACTIONAL_ID."""
     if producer_id < 0 or epoch < 0:
         raise StreamlogError(
             Reason.UNKNOWN_TRANSACTIONAL_ID,

@@ -48,7 +48,7 @@ class _Table(Generic[KeyT]):
     """Stores rows by key, in a fifth of the memory that a dict of tuples takes."""
 
     def __init__(self, rows: Mapping[KeyT, Row], others: Row | None) -> None:
-        """Take `others`, the row for every missing key, or None if that is unknown."""
+        """Store the rows. `others` is the row for any missing key, or None if that is unknown."""
         self._keys: list[KeyT] = sorted(rows)
         self._values = array("d", chain.from_iterable(rows[key] for key in self._keys))
         self._others = others
@@ -95,10 +95,13 @@ class MetricHistory:
         """The start of the first step. `_time_ms` is the start of the current step."""
         self._open: dict[int, list[int]] = {}
         self._newest: dict[int, list[int]] = {}
-        """The rows of the last complete step by topic id. `_open` has those of the current step."""
+        """The traffic of the last complete step by topic id. `_open` has that of the current step."""
 
     def step_of(self, topic_id: int) -> list[int]:
-        """Return the row to add a topic's current traffic to, in the order of TRAFFIC."""
+        """Return a topic's traffic counters for the current step, in the order of TRAFFIC.
+
+        The caller adds to them in place.
+        """
         self._advance()
         row = self._open.get(topic_id)
         if row is None:
@@ -122,6 +125,7 @@ class MetricHistory:
         samples.append(_Sample(self._time_ms, until_ms, _Table(rows, None)))
 
     def _advance(self) -> None:
+        """Store the current step and begin a new one, if the clock has left the current step."""
         time_ms = self._clock.wall_ms() // STEP_MS * STEP_MS
         if time_ms == self._time_ms:
             return

@@ -13,9 +13,9 @@ from streamlog.queues.queue import Queue
 QUEUE: Final = ("queue_backlog", "queue_leased", "queue_deliveries", "queue_acknowledged")
 """The names of the values in a row. The last two are per second."""
 QUEUES_KEPT_MAX: Final = 2_000
-"""The number of rows in one sample. Each owner's fullest queues come first."""
+"""The most queues in one sample. Each owner's fullest queues are kept first."""
 QUEUES_AT_ONCE: Final = 100
-"""After this many queues, the event loop gets a turn."""
+"""The sampler yields to the event loop after this many queues."""
 
 
 class _Totals(NamedTuple):
@@ -36,7 +36,7 @@ class QueueSampler:
         """The totals of each queue, by its name and time of creation."""
 
     async def sample(self) -> dict[str, tuple[float, ...]]:
-        """Return a row for each queue. One that has just moved to this node has none yet."""
+        """Return the metrics of each queue, except for queues that have just moved to this node."""
         before, self._totals = self._totals, {}
         before_ms, self._sampled_ms = self._sampled_ms, self._clock.wall_ms()
         rows, owners = dict[str, tuple[float, ...]](), dict[str, str]()
@@ -64,7 +64,10 @@ class QueueSampler:
 def _fullest_of_each_owner(
     rows: dict[str, tuple[float, ...]], owners: dict[str, str]
 ) -> dict[str, tuple[float, ...]]:
-    """Let the owners take turns, so that one with many queues does not push out the others."""
+    """Keep QUEUES_KEPT_MAX rows, picking each owner's fullest queues in turn.
+
+    An owner with many queues therefore cannot push out the queues of others.
+    """
     taken, ranks = Counter[str](), dict[str, int]()
     for name in sorted(rows, key=lambda each: -sum(rows[each])):
         ranks[name] = taken[owners[name]]

@@ -31,7 +31,7 @@ DAMAGED_RANGES_MAX: Final = 1_000
 
 
 class ReplicaService:
-    """Answers from the logs on this node's disk."""
+    """Serves DescribeReplicas from the logs on this node's disk."""
 
     def __init__(
         self,

@@ -22,7 +22,7 @@ class TopicService:
     def __init__(
         self, cluster: Cluster, metadata: MetadataService, check_unowned: Callable[[str], None]
     ) -> None:
-        """Take `check_unowned`, which refuses a topic that the messaging core manages."""
+        """Create the service. `check_unowned` raises for a topic that the messaging core manages."""
         self._cluster, self._check_unowned = cluster, check_unowned
         self._metadata = metadata
 

@@ -56,7 +56,7 @@ class ErasureService:
         evict_from_queues: Callable[[int], None],
         recorder: ErasureRecorder,
     ) -> None:
-        """`evict_from_queues` drops the records of a topic id that queues hold in memory."""
+        """Create the service. `evict_from_queues` drops a topic's records from the queues' memory."""
         self._settings, self._random, self._view = settings, ports.random, view
         self._metadata, self._data, self._store = metadata, data, store
         self._evict_from_queues, self._recorder = evict_from_queues, recorder
@@ -111,7 +111,7 @@ class ErasureService:
         return pb.EraseKeysResponse(results=results, partition_count=partition_count)
 
     async def describe(self, request: pb.DescribeErasureRequest) -> pb.DescribeErasureResponse:
-        """Report what this node may still hold. Raises UNKNOWN_TOPIC or INVALID_REQUEST."""
+        """Report where this node may still hold erased keys. Raises UNKNOWN_TOPIC, INVALID_REQUEST."""
         topic_id, store = request.topic_id, self._store
         self._check_topic(request.topic, topic_id)
         if not 1 <= len(request.orders) <= QUESTIONS_MAX:
@@ -186,8 +186,9 @@ class ErasureService:
         return self._random.getrandbits(8 * SALT_BYTES).to_bytes(SALT_BYTES, "big")
 
     def _check_topic(self, name: str, topic_id: int) -> int:
-        """Return the topic's number of partitions. Permissions are checked by name, so the id must
-        be that topic's.
+        """Check that the named topic has this id, and return its number of partitions.
+
+        Permissions are checked by name, so the id must belong to the same topic.
         """
         topic = self._metadata.find_topic(name)
         if topic.topic_id != topic_id:

@@ -76,7 +76,7 @@ class _Cursor:
     reading: bool = False
     """Whether a disk read or a conversion is in progress."""
     from_disk: bytes | None = field(default=None, repr=False)
-    """The frames from `offset` on that the last such read returned."""
+    """The frames from `offset` on that the last disk read or conversion returned."""
     timer: asyncio.TimerHandle | None = field(default=None, repr=False)
 
 
@@ -130,7 +130,7 @@ class _FetchSession:
         while (data := await self._stream.receive()) is not None:
             self._apply(parse(log_service_pb2.FetchRequest, data))
 
-    # What the client asks for.
+    # Handling the client's requests.
 
     def _apply(self, request: log_service_pb2.FetchRequest) -> None:
         if request.HasField("min_bytes"):
@@ -190,7 +190,7 @@ class _FetchSession:
             cursor.timer.cancel()
             cursor.timer = None
 
-    # What happens to the partitions.
+    # Handling changes of the partitions.
 
     def _partition_changed(self, partition: Partition) -> None:
         cursor = self._by_partition.get(partition)
@@ -215,7 +215,7 @@ class _FetchSession:
         cursor.overdue = True
         self._queue(cursor)
 
-    # What is sent.
+    # Sending responses.
 
     async def _send_loop(self) -> None:
         while True:
@@ -295,7 +295,7 @@ class _FetchSession:
             await self._pace.sent(len(message))
 
     def _has_more(self, cursor: _Cursor) -> bool:
-        """Return whether there is something to send now, or raise why the cursor must leave.
+        """Return whether the partition has data to send now. Raise if it must leave the stream.
 
         After False, the cursor will be woken later or has been redirected.
         """

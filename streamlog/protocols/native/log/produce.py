@@ -73,6 +73,8 @@ class ProduceService:
 
 
 class _ProduceStream:
+    """Serves one Produce stream: it appends the batches, and sends their results in order."""
+
     def __init__(self, service: ProduceService, stream: ServerStream) -> None:
         self._service, self._data = service, service.data
         self._partitions = service.data.partitions.for_call(stream.call)
@@ -84,7 +86,7 @@ class _ProduceStream:
         self._from_record_service = stream.call.principal.kind is PrincipalKind.NODE
         self._call, self._user = stream.call, stream.call.principal.user
         self._admissions: Admissions | None = None
-        """From the first request with a transactional id on, all batches go through this."""
+        """Admits batches to transactions. Once a request has a transactional id, all batches use it."""
 
     async def run(self) -> None:
         try:
@@ -160,6 +162,7 @@ class _ProduceStream:
         allowed_flags: int = 0,
         refusal: StreamlogError | None = None,
     ) -> None:
+        """Append a batch unless it has a `refusal`, and queue its result behind the earlier ones."""
         key = (entry.topic_id, entry.batch.partition)
         partition: Partition | None = None
         try:
@@ -203,7 +206,7 @@ class _ProduceStream:
     # Answering.
 
     def _answer_settled(self, key: PartitionKey) -> None:
-        """Send the partition's results, as far as they are settled in the order of the requests."""
+        """Send a partition's results in request order, up to the first batch that is still pending."""
         now_ms = self._service.clock.monotonic_ms()
         queue = self._queues[key]
         while queue and queue[0].pending.is_settled:

@@ -37,13 +37,16 @@ class Arrival(NamedTuple):
     size_bytes: int
     received_ms: float
     transactional_id: str
-    """It is empty for a plain batch, which may have to wait behind a transactional one."""
+    """The request's transactional id. A plain batch has none, but may wait behind one that has."""
     refusal: StreamlogError | None
-    """If it is set, the batch only waits so that its result is sent in order."""
+    """The error of a batch that is already refused, and only waits to keep the results in order."""
 
 
 class Admissions:
-    """Passes each batch to `accept`, with the reason for refusing it or with None."""
+    """Holds back a stream's batches until their transaction is open in their partition.
+
+    It then passes each batch to `accept`, with the reason for refusing it or with None.
+    """
 
     def __init__(
         self,
@@ -58,7 +61,7 @@ class Admissions:
         self._tasks = TaskOwner(log_task_failure)
 
     def add(self, arrival: Arrival) -> None:
-        """Pass the batch on, now or when it is its turn. This never waits."""
+        """Pass the batch to `accept`, now or after its partition's earlier batches. This never waits."""
         key = arrival.entry.topic_id, arrival.entry.batch.partition
         if (waiting := self._waiting.get(key)) is not None:
             waiting.append(arrival)
@@ -81,7 +84,7 @@ class Admissions:
         return abandoned
 
     async def stop(self) -> None:
-        """Cancel the open questions. Call this right after `abandon`, without waiting in between."""
+        """Cancel the calls to coordinators. Call this right after `abandon`, with no wait in between."""
         await self._tasks.stop()
 
     async def _admit_waiting(self, key: PartitionId) -> None:
@@ -113,7 +116,10 @@ class Admissions:
         return None
 
     def _question(self, arrival: Arrival) -> tuple[Partition, Writer] | None:
-        """Return what the coordinator must be asked, if anything. Raises StreamlogError."""
+        """Return the partition and writer that the coordinator must admit first, or None.
+
+        Raises StreamlogError.
+        """
         entry, batch, name = arrival.entry, arrival.entry.batch, arrival.transactional_id
         if arrival.refusal is not None:
             raise arrival.refusal

@@ -1,4 +1,4 @@
-"""Declares and deletes things for MessagingService.
+"""Declares and deletes virtual hosts, exchanges, queues and bindings for MessagingService.
 
 `Definitions` checks the permissions, counts the quotas and writes the audit log, as it does for the
 clients of any protocol. This module only translates the requests.
@@ -18,7 +18,7 @@ from streamlog.v1 import messaging_service_pb2 as pb
 
 
 def check_kind(field: str, kind: str, *allowed: str) -> None:
-    """Raise INVALID_REQUEST unless a binding's end is of one of these kinds."""
+    """Raise INVALID_REQUEST unless a binding's source or destination has one of the allowed kinds."""
     if kind not in allowed:
         why = f"{field} is {kind[:100]!r}, but must be one of {', '.join(allowed)}"
         raise StreamlogError(Reason.INVALID_REQUEST, why)
@@ -117,6 +117,7 @@ class Changes:
 
 
 def _parts(binding: pb.BindingDefinition) -> tuple[str, str, str, str, Table]:
+    """Validate a binding, and return it as the arguments of `Definitions.bind`."""
     check_kind("source_kind", binding.source_kind, EXCHANGE, TOPIC)
     check_kind("destination_kind", kind := binding.destination_kind, QUEUE, EXCHANGE, TOPIC)
     source = names.TOPIC_PREFIX * (binding.source_kind == TOPIC) + binding.source

@@ -1,8 +1,8 @@
 """Lists the definitions in this node's copy of the catalog, without creating the catalog.
 
-The core's own queues are not listed as queues. One that reads a topic appears as a binding, and the
-problems of one that delays messages appear on its exchange. The hub's bindings are left out, because
-the lists of MQTT sessions show those subscriptions.
+The core's internal queues are not listed as queues. A queue that reads a topic appears as a binding, and
+the problems of a queue that delays messages appear on its exchange. The hub's bindings are left out,
+because the lists of MQTT sessions show those subscriptions.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ from streamlog.protocols.native.messaging.pages import Key, paced, page_of
 from streamlog.v1 import messaging_service_pb2 as pb
 
 CURRENT_S: Final = 2.0
-"""How long a list waits for a current catalog. The client then asks another node."""
+"""How long a listing waits for an up-to-date catalog. The client then asks another node."""
 COUNTS_AT_ONCE: Final = 16
 _BINDING_FIELDS: Final = [each.name for each in pb.BindingDefinition.DESCRIPTOR.fields]
 
@@ -198,7 +198,7 @@ class Listings:
         return pb.ListBindingsResponse(bindings=page, next_page_token=token)
 
     async def _add_delayed(self, exchanges: Sequence[tuple[Queue, pb.ExchangeSummary]]) -> None:
-        """Fill in the counts of delayed messages that arrive in time."""
+        """Fill in each exchange's number of delayed messages, as far as the counts arrive in time."""
         remaining = iter(exchanges)
 
         async def count() -> None:

@@ -37,7 +37,7 @@ def connection_id(node_id: int, session_id: int) -> str:
 
 
 def parse_connection_id(text: str) -> tuple[int, int]:
-    """Undo `connection_id`. Raises INVALID_REQUEST."""
+    """Return the node id and the session id in a connection id. Raises INVALID_REQUEST."""
     if found := re.fullmatch("([0-9]{1,10})-([0-9a-f]{16})", text):
         return int(found[1]), int(found[2], 16)
     why = f"{text[:100]!r} is not the id of a connection, which looks like 2-5f0c19a7d3e8b641"
@@ -50,7 +50,10 @@ def node_key(node_id: int) -> str:
 
 
 def sight_of(view: ClusterView, caller: Owner | None) -> Callable[[str, str, str], bool]:
-    """Return a function that says whether the caller may describe a thing. Use it for one call."""
+    """Return a function that says whether the caller may describe an exchange, a queue or a topic.
+
+    The function caches its results, so use it for one call only.
+    """
 
     @cache
     def sees(vhost: str, kind: str, name: str) -> bool:
@@ -68,7 +71,7 @@ class LocalInspector:
         self.node_id = messaging.core.mirror.caller.node
 
     async def inspect(self, request: InspectRequest) -> InspectResponse:
-        """Answer the one question of a request."""
+        """Serve Inspect: list connections or consumers, close a connection, or describe queues."""
         if request.HasField("connections"):
             return InspectResponse(connections=await self._connections(request.connections))
         if request.HasField("consumers"):
@@ -192,7 +195,7 @@ class LocalInspector:
 
 
 def _queue_name(consumer: Subscription) -> str:
-    """Hide the address for direct replies, because whoever knows it can send replies."""
+    """Return a consumer's queue name, without a direct reply address, which would allow replies."""
     name = consumer.link.queue.name
     return names.REPLY_TO if name.startswith(names.REPLY_TO) else name
 

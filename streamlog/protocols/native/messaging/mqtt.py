@@ -39,7 +39,7 @@ PAYLOAD_BYTES_MAX: Final = 1 << 20
 
 
 class MqttService:
-    """The management API of the hubs on one node."""
+    """Lists and deletes MQTT sessions and retained messages, by calling the hubs that hold them."""
 
     def __init__(self, core: Core, calls: LeaderCalls) -> None:
         self._core, self._hub = core, core.seat.running

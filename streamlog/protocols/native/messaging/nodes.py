@@ -1,4 +1,4 @@
-"""Asks the nodes of the cluster about their connections and queues, and notes who does not answer."""
+"""Asks the cluster's nodes about their connections and queues, and reports the unreachable nodes."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ PageT = TypeVar("PageT", pb.ListConnectionsResponse, pb.ListConsumersResponse)
 
 
 class Nodes:
-    """Reaches the `LocalInspector` of every node."""
+    """Calls the `LocalInspector` of any node, to list its connections, consumers and queue states."""
 
     def __init__(
         self,
@@ -133,7 +133,7 @@ class Nodes:
 
 
 def _continued(page: PageT, nodes: Sequence[int]) -> PageT:
-    """Let the last page of one node lead to the next node."""
+    """Give the last page of one node a token that continues the list at the next node."""
     if not page.next_page_token and len(nodes) > 1:
         page.next_page_token = token_of((node_key(nodes[1]),))
     return page

@@ -21,7 +21,7 @@ from streamlog.serving.page_tokens import decode_token, encode_token, page_size
 PAGE_SIZE_MAX: Final = 1_000
 PAGE_BYTES: Final = 1 << 20
 STEP: Final = 200
-"""The event loop gets a turn after this many rows."""
+"""A listing yields to the event loop after this many rows."""
 
 Key = tuple[str, ...]
 T = TypeVar("T")
@@ -36,7 +36,10 @@ class Paged(Protocol):
 
 
 async def paced(items: Iterable[T]) -> AsyncIterator[T]:
-    """Iterate over a copy of the items, because they may change during a pause."""
+    """Iterate over the items, and yield to the event loop after every STEP of them.
+
+    This uses a copy, because the items may change during a pause.
+    """
     for number, each in enumerate(list(items), 1):
         if not number % STEP:
             await asyncio.sleep(0)
@@ -49,7 +52,7 @@ def token_of(key: Key) -> str:
 
 
 def key_in(token: str) -> Key:
-    """Undo `token_of`. The first page has the empty key. Raises INVALID_REQUEST."""
+    """Return the sort key in a page token. The first page has the empty key. Raises INVALID_REQUEST."""
     with suppress(ValueError, RecursionError):
         key = json.loads(decode_token(token, "this method") or "[]")
         if isinstance(key, list) and all(isinstance(each, str) for each in key):

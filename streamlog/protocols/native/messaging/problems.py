@@ -18,13 +18,13 @@ from streamlog.model.messaging.names import RESERVED_PREFIXES
 
 
 def of_exchange(topology: Topology, exchange: Exchange) -> dict[str, str]:
-    """Check an exchange's alternate exchange."""
+    """Return the problems with an exchange's alternate exchange."""
     alternate = exchange_options(exchange.type, exchange.arguments)[1]
     return {} if alternate is None else _of_target(topology, exchange.vhost, "alternate", alternate)
 
 
 def of_queue(view: ClusterView, topology: Topology, queue: Queue) -> dict[str, str]:
-    """Check a queue's dead-letter exchange."""
+    """Return the problems with a queue's dead-letter exchange."""
     options = queue_options(queue.arguments)
     if (exchange := options.dead_letter_exchange) is None:
         return {}
@@ -36,7 +36,7 @@ def of_queue(view: ClusterView, topology: Topology, queue: Queue) -> dict[str, s
 
 
 def of_binding(view: ClusterView, entry: Binding | Queue) -> dict[str, str]:
-    """Check a binding, or the queue that stands for a binding from a topic."""
+    """Return the problems of a binding, or of the queue that implements a binding from a topic."""
     if isinstance(entry, Queue):
         found = _of_owner(view, entry, "take from", TOPIC, topic := entry.source_topic)
         found |= _of_owner(view, entry, "send to", EXCHANGE, entry.forward_to)
@@ -51,7 +51,7 @@ def of_binding(view: ClusterView, entry: Binding | Queue) -> dict[str, str]:
 
 
 def merge_repeated(found: MutableMapping[str, str]) -> None:
-    """Report a cause only once if it also holds up messages, and keep the count of those."""
+    """Merge the problem `not_forwarded` into its cause `owner_denied`, and keep its message count."""
     waiting, _, _ = found.get("not_forwarded", "").partition(": ")
     if waiting and "owner_denied" in found:
         found["owner_denied"] = f"{waiting}: {found['owner_denied']}"
@@ -61,7 +61,10 @@ def merge_repeated(found: MutableMapping[str, str]) -> None:
 def _of_target(
     topology: Topology, vhost: str, role: str, name: str, key: str | None = None
 ) -> dict[str, str]:
-    """Check the first step from an exchange. `key` is the routing key, if all messages share one."""
+    """Return the problems that a message would meet at an alternate or dead-letter exchange.
+
+    Only the first routing step is checked. `key` is the routing key, if all messages share one.
+    """
     label = f"its {role} exchange {name!r}"
     if (exchange := topology.exchange(vhost, name)) is None:
         return {"missing_exchange": f"{label} does not exist"}

@@ -38,7 +38,7 @@ class NodeConnector:
         services: Sequence[Service],
         is_local: Callable[[str], bool],
     ) -> None:
-        """Take `is_local`, which returns whether an address belongs to this node."""
+        """Create the connector. `is_local` returns whether an address belongs to this node."""
         self._network, self._is_local = network, is_local
         self._methods = _Methods(services)
 

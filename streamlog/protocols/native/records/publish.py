@@ -61,14 +61,14 @@ class PublishService:
         buffer_bytes: int,
         stream_budget_bytes: int,
     ) -> None:
-        """Take the producer, with the size of its buffer in `buffer_bytes`."""
+        """Create the service. `buffer_bytes` is the size of the producer's buffer."""
         self.producer, self._view, self._schemas = producer, view, schemas
         self.buffer_bytes = buffer_bytes
         self.stream_budget_bytes = stream_budget_bytes
         self._users_budget = ByteBudget(limit_within(buffer_bytes))
 
     async def publish(self, call: Call, request: PublishRequest) -> PublishResponse:
-        """Answer when every record has its result, in the order of the records."""
+        """Publish the records, and return their results in order once all are known."""
         _check(request)
         loop = asyncio.get_running_loop()
         futures: list[asyncio.Future[PublishResult]] = []
@@ -93,7 +93,7 @@ class PublishService:
         """Return the results of the records that fail their topic's schema validation, by index.
 
         The leader validates them again, because this node may not know the topic's settings yet. But
-        it would refuse the records of other callers with them.
+        the leader refuses a whole batch, which may include the records of other callers.
         """
         names = dict.fromkeys(map(attrgetter("topic"), request.records))
         topics = [self._view.topic(name or request.topic) for name in names]
@@ -168,7 +168,10 @@ class PublishService:
                 return done(PublishResult(id=record.id, error=self._refusal(record, error)))
 
     def _check_needs_no_key(self, name: str) -> None:
-        """Refuse the record here, because the leader would refuse other callers' records with it."""
+        """Refuse a record without a key for a compacted topic.
+
+        The leader would refuse its whole batch, which may include the records of other callers.
+        """
         if (topic := self._view.topic(name)) is not None and topic.config.compacts:
             raise missing_key(name)
 

@@ -26,14 +26,14 @@ class Run(NamedTuple):
 
 
 class RecordRuns:
-    """Reads one payload in runs, from its first record to its last.
+    """Decompresses one batch's payload piece by piece, in runs of whole records.
 
     Invariant: `_ahead` holds the bytes that are decompressed but not yet read, and begins at a
     record boundary.
     """
 
     def __init__(self, payload: bytes, codec: int, content_bytes: int, run_bytes: int) -> None:
-        """Take the payload's decompressed size in `content_bytes`.
+        """Begin reading a payload whose decompressed size is `content_bytes`.
 
         `run_bytes` must be at least 16. A run exceeds it only if it is a single larger record.
         """

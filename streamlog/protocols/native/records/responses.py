@@ -55,7 +55,7 @@ class Responses:
         large_budget: ByteBudget,
         message_bytes_max: int,
     ) -> None:
-        """Take `large_budget`, the node's budget for messages larger than RECORDS_BYTES."""
+        """Create the sender. `large_budget` is the node's budget for messages above RECORDS_BYTES."""
         self._stream = stream
         self._decompressor = decompressor
         self._worker = worker
@@ -81,6 +81,7 @@ class Responses:
             await self._stream.send(records + _fields(stored, stored.end_offset))
 
     async def _send_cut(self, stored: StoredBatch) -> None:
+        """Send a batch as several messages, or without its records before the requested offset."""
         batch = stored.batch
         payload = checked_payload(batch, stored.topic)
         runs = RecordRuns(payload, codec_of(batch), batch.uncompressed_bytes, self._records_bytes)

@@ -30,7 +30,7 @@ from streamlog.v1.record_service_pb2 import PublishRequest
 
 SERVICE_NAME: Final = "streamlog.v1.RecordService"
 BATCHES_IN_FLIGHT: Final = 1
-"""The limit per partition. While one batch is being committed, the next one collects records."""
+"""The most batches in flight per partition. While one is being committed, the next collects records."""
 
 _LOG = logging.getLogger(__name__)
 
@@ -46,7 +46,7 @@ class RecordService:
         view: ClusterView,
         schemas: SchemaRules,
     ) -> None:
-        """Take in `local` the services of this node that the internal client may call."""
+        """Create the service. `local` has the node's own services that the internal client may call."""
         config = settings.now
         address = config.advertised
         connector = NodeConnector(ports.network, local, lambda called: called == address)

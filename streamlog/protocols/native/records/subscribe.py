@@ -26,7 +26,7 @@ from streamlog.v1.log_service_pb2 import OffsetSpec
 from streamlog.v1.record_service_pb2 import SubscribeRequest
 
 SUBSCRIPTIONS_MAX: Final = 2_000
-"""The limit of a node, which is divided among its users."""
+"""The most subscriptions that a node serves. They are divided among its users."""
 PREFETCH_BYTES: Final = 256 * 1024
 RESPONSE_BYTES: Final = 64 * 1024
 MESSAGE_BYTES_MIN: Final = 1024
@@ -46,7 +46,7 @@ class SubscribeService:
         large_budget: ByteBudget,
         message_bytes: int,
     ) -> None:
-        """Take `make_consumer`, which creates a consumer with PREFETCH_BYTES and RESPONSE_BYTES."""
+        """Create the service. `make_consumer` must apply PREFETCH_BYTES and RESPONSE_BYTES."""
         self._make_consumer = make_consumer
         self._view = view
         self._worker = worker
@@ -103,6 +103,8 @@ class SubscribeService:
 
 
 class _Subscription:
+    """Reads the records for one Subscribe call with a consumer of the node's internal client."""
+
     def __init__(
         self,
         request: SubscribeRequest,
@@ -114,7 +116,7 @@ class _Subscription:
         """With `until_end`, the end offset of each partition that is not finished yet."""
 
     async def begin(self) -> None:
-        """Find out where to begin, and where to end."""
+        """Assign the partitions, seek to their start offsets, and look up any end offsets."""
         request, consumer = self._request, self._consumer
         numbers = list(request.partitions) or await consumer.partitions_for(request.topic)
         pairs = [TopicPartition(request.topic, number) for number in numbers]

@@ -103,12 +103,13 @@ def test_metrics_exist(page: Path) -> None:
 
 
 def test_every_promise_names_tests_that_exist() -> None:
-    """The appendix names tests for each guarantee, and every planted bug belongs to one."""
-    page = (DOCS / "explanation" / "guarantees.md").read_text()
-    numbers = re.findall(r"^## (\d+)\. ", page, re.MULTILINE)
+    """A page names tests for each guarantee, and every planted bug belongs to one."""
+    guarantees = (DOCS / "explanation" / "guarantees.md").read_text()
+    numbers = re.findall(r"^## (\d+)\. ", guarantees, re.MULTILINE)
+    page = (DOCS / "internals" / "guarantee-tests.md").read_text()
     assert len(numbers) >= 10
     for number in numbers:
-        text = page.partition(f"\n### Tests of guarantee {number}\n")[2].partition("\n#")[0]
+        text = page.partition(f"\n## Tests of guarantee {number}\n")[2].partition("\n#")[0]
         named = re.findall(r"`(tests/[\w/]+\.py)::(\w+)`", text)
         assert named, number
         for path, test in named:

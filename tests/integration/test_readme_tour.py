@@ -20,7 +20,7 @@ from tests.support.processes.node_processes import free_addresses
 
 ROOT = Path(__file__).parents[2]
 EXPECTED = {
-    "README.md": ["b'bike-1 is out'\nb'bike-1 is back'\n", "", "b'bike-1 is out'\n"],
+    "README.md": ["b'order 1 is paid'\n"],
     "docs/tutorials/tour.md": ["…b'bike-1' b'serviced'\n"],
 }
 """What the Python programs of each page print."""
@@ -43,6 +43,7 @@ def steps(page: str) -> Iterator[tuple[str, str, str]]:
         for part in re.split(r"^\$ ", text, flags=re.MULTILINE)[1:]:
             command, _, output = part.partition("\n")
             if not command.startswith(BEFORE_THE_TOUR):
+                command = command.removeprefix(".venv/bin/")
                 yield "dev" if command.startswith("streamlog dev") else kind, command, output
 
 
@@ -90,6 +91,8 @@ class Tour:
         lines = []
         for line in self.dev.stdout:
             lines.append(line)
+            if amqp := re.search(r"amqp://127.0.0.1:(\d+)", line):
+                self.ports["5672"] = amqp[1]
             if "Ctrl-C" in line:
                 break
         return "".join(lines)
@@ -121,7 +124,6 @@ class Tour:
     ("page", "option"),
     [
         pytest.param("README.md", "", marks=pytest.mark.quick),
-        pytest.param("README.md", "--secure", marks=pytest.mark.exhaustive),
         ("docs/tutorials/tour.md", ""),
         pytest.param("docs/tutorials/tour.md", "--secure", marks=pytest.mark.exhaustive),
     ],
@@ -139,8 +141,6 @@ def test_every_command_of_a_page(page: str, option: str, tmp_path: Path) -> None
                 export = "".join(re.findall(r"export .*\n", output))
             elif kind == "python":
                 expected = next(printed)
-                if option and "confluent_kafka" in command:
-                    continue  # It would need the settings for TLS and SASL.
                 program = tmp_path / "program.py"
                 program.write_text(tour.here(command))
                 code, output = tour.run(f"{export}{sys.executable} program.py")
@@ -159,8 +159,6 @@ def test_every_command_of_a_page(page: str, option: str, tmp_path: Path) -> None
             assert code == EXIT_CODES.get(command, 0), f"{command}\n{output}"
             output = re.sub(r"  \(log in as admin;.*\)", "", output)  # Only --secure prints this.
             assert looks_like(output, tour.here(expected)), f"{command}\n{output}"
-        if page == "README.md" and not option:
-            assert "bike-2 is out" in tour.run("streamlog consume rides --from start --exit")[1]
         tour.stop()
     finally:
         if tour.dev is not None:

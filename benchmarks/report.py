@@ -11,6 +11,7 @@ from benchmarks.clients.process import Figures
 from benchmarks.summary import aligned, figure
 
 MISSING = "–"
+UNCLEAR = "unclear"
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,7 +58,7 @@ class Results:
             for peer in peers:
                 cells += (
                     _with_spread(self._values(name, peer, line)),
-                    _cell(self._ratio(name, peer, line)),
+                    self._ratio_cell(name, peer, line),
                 )
             if set(cells) != {MISSING}:
                 table.append([line.title, *cells])
@@ -85,6 +86,17 @@ class Results:
         rounds = self.figures.get(name, {}).get(side, [])
         return [each[line.key] for each in rounds if line.key in each]
 
+    def _ratio_cell(self, name: str, peer: str, line: Line) -> str:
+        """Return the ratio, unless either side's rounds differ by more than the two medians do."""
+        ours, other = self._values(name, self.subject, line), self._values(name, peer, line)
+        if (
+            ours
+            and other
+            and max(_spread(ours), _spread(other)) > abs(median(ours) - median(other))
+        ):
+            return UNCLEAR
+        return _cell(self._ratio(name, peer, line))
+
     def _ratio(self, name: str, peer: str | None, line: Line) -> float | None:
         ours = self._values(name, self.subject, line)
         other = [1.0] if peer is None else self._values(name, peer, line)
@@ -96,6 +108,12 @@ def _by_figure(rounds: Sequence[Figures]) -> dict[str, object]:
     return {key: {"median": median(each), "rounds": each} for key, each in values.items()}
 
 
+def _spread(values: Sequence[float]) -> float:
+    """Return the distance of the farthest round from the median."""
+    middle = median(values)
+    return max(abs(value - middle) for value in values)
+
+
 def _with_spread(values: Sequence[float]) -> str:
     """Return the median, and the distance of the farthest round from it."""
     if not values:
@@ -103,7 +121,7 @@ def _with_spread(values: Sequence[float]) -> str:
     middle = median(values)
     if len(values) == 1 or not middle:
         return figure(middle)
-    spread = f"±{max(abs(value / middle - 1) for value in values):.0%}"
+    spread = f"±{_spread(values) / abs(middle):.0%}"
     return f"{figure(middle)} {spread:>4}"
 
 

@@ -29,6 +29,12 @@ def test_a_table_has_each_median_with_its_spread_and_the_ratios():
     ]
 
 
+def test_a_table_has_no_ratio_where_the_spread_exceeds_the_difference():
+    noisy = Results("ours", 3)
+    noisy.figures["both"] = {"ours": [{"x": x} for x in (6, 7, 30)], "Kafka": [{"x": 5}] * 3}
+    assert cells(noisy.table("Title", [("both", Line("a", "x"))]))[1].endswith("|unclear")
+
+
 @pytest.mark.parametrize(
     ("goal", "shown"),
     [

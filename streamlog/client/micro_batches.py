@@ -47,7 +47,7 @@ def between(start: Sequence[Split], end: Sequence[Split]) -> list[Split]:
 def losses(position: Sequence[Split], logs: Sequence[Split]) -> list[str]:
     """Describe each gap that keeps the stream from continuing at its position."""
     known, there = _by_partition(position), _by_partition(logs)
-    topics = {key[:2] for key in known}
+    topics = {(read.cluster_id, read.topic_id) for read in known.values()}
     found = [
         f"{read.topic}/{read.partition} was deleted, is in another cluster, or is not selected now"
         for key, read in known.items()
@@ -55,7 +55,7 @@ def losses(position: Sequence[Split], logs: Sequence[Split]) -> list[str]:
     ]
     for key, log in there.items():
         name, offset = f"{log.topic}/{log.partition}", known[key].end if key in known else 0
-        if offset < log.start and key[:2] in topics:
+        if offset < log.start and (log.cluster_id, log.topic_id) in topics:
             found.append(f"offsets {offset} to {log.start} of {name} were deleted unread")
         elif offset > log.end:
             found.append(f"{name} was read to offset {offset}, and ends at {log.end} now")

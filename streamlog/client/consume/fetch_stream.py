@@ -13,7 +13,7 @@ import asyncio
 from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Final, Protocol
+from typing import Final, NamedTuple, Protocol
 
 from streamlog.client.connections.backoff import Backoff
 from streamlog.client.connections.connection import LOG_SERVICE, Connection, received
@@ -42,6 +42,13 @@ class FetchPolicy:
     rack: str = ""
 
 
+class FetchRefusal(NamedTuple):
+    """The time at which a leader began to refuse a partition's fetches, and its latest error."""
+
+    since_ms: float
+    error: ClientError
+
+
 @dataclass(slots=True, eq=False)
 class PartitionFetch:
     """The fetch state of one partition.
@@ -68,8 +75,8 @@ class PartitionFetch:
     paused: bool = False
     blocked: asyncio.TimerHandle | None = None
     corrupt_count: int = 0
-    refusal: tuple[float, ClientError] | None = None
-    """The time at which the leader began to refuse fetches, and its last error. A success clears it."""
+    refusal: FetchRefusal | None = None
+    """The leader's ongoing refusal to serve the partition. A successful fetch clears it."""
     has_warned: bool = False
     damaged_since_ms: float | None = None
     """When the leader first reported damaged bytes at this position, or when that was last raised

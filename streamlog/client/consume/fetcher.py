@@ -24,6 +24,7 @@ from streamlog.client.connections.cluster_metadata import ClusterMetadata
 from streamlog.client.consume.fetch_stream import (
     FetchCall,
     FetchPolicy,
+    FetchRefusal,
     FetchStream,
     PartitionFetch,
 )
@@ -362,8 +363,8 @@ class Fetcher:
     def _warn_if_lasting(self, state: PartitionFetch, error: ClientError) -> None:
         """Log a retriable error once if it persists, so that it does not look like an idle topic."""
         now_ms = self._metadata.environment.clock.monotonic_ms()
-        since_ms = state.refusal[0] if state.refusal else now_ms
-        state.refusal = since_ms, error
+        since_ms = state.refusal.since_ms if state.refusal else now_ms
+        state.refusal = FetchRefusal(since_ms, error)
         if now_ms >= since_ms + WARN_AFTER_MS and not state.has_warned:
             state.has_warned = True
             where = {"topic": state.topic, "partition": state.partition}

@@ -19,7 +19,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
-from typing import Final, Literal
+from typing import Final, Literal, NamedTuple
 
 from streamlog.client.groups.options import REBALANCE_TIMEOUT_MS, SESSION_TIMEOUT_MS
 from streamlog.client.records import TopicPartition
@@ -82,6 +82,15 @@ class Change:
     """Revoked partitions that the member no longer holds. It must acknowledge them again."""
 
 
+class HeartbeatFields(NamedTuple):
+    """The values that a heartbeat reports about its member."""
+
+    sequence: int
+    member_epoch: int
+    assigned_count: int
+    """The number of partitions in the last assignment that the member received."""
+
+
 @dataclass(slots=True)
 class Member:
     """The state of one member, across all its streams and member ids.
@@ -127,13 +136,13 @@ class Member:
         self._open.clear()
         self.released.clear()
 
-    def beat(self, now_ms: float) -> tuple[int, int, int]:
+    def beat(self, now_ms: float) -> HeartbeatFields:
         """Note a new heartbeat, and return its sequence, epoch and count of assigned partitions."""
         self._sequence += 1
         if len(self._open) >= HEARTBEATS_OPEN_MAX:
             del self._open[next(iter(self._open))]
         self._open[self._sequence] = now_ms
-        return self._sequence, self.epoch, self._assigned_count
+        return HeartbeatFields(self._sequence, self.epoch, self._assigned_count)
 
     def confirmed(self, sequence: int) -> None:
         """Renew the lease for an answered heartbeat, which also confirms all earlier ones."""

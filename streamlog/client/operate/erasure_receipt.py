@@ -63,7 +63,14 @@ class Receipt(NamedTuple):
         try:
             packed = base64.urlsafe_b64decode(text.strip().removeprefix(_PREFIX) + "==")
             receipt = cls(*json.loads(unpacker.decompress(packed, _DECODED_BYTES_MAX)))
-            numbers: list[object] = [*receipt[:4], *receipt.positions, *receipt.recovery_epochs]
+            numbers: list[object] = [
+                receipt.cluster_checksum,
+                receipt.topic_id,
+                receipt.ordered_at_ms,
+                receipt.key_count,
+                *receipt.positions,
+                *receipt.recovery_epochs,
+            ]
             if (counts := [receipt.records_found, receipt.unmatched_key_count]) != [None, None]:
                 numbers += counts
             if (

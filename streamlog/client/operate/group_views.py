@@ -312,10 +312,6 @@ class Names:
         """Return a topic's name, or its id in parentheses if it has just been deleted."""
         return self._names.get(topic_id, f"({topic_id})")
 
-    def known(self, topic_id: int) -> bool:
-        """Return whether the response names this topic."""
-        return topic_id in self._names
-
     def pairs(self, partitions: Iterable[pb.GroupPartition]) -> tuple[TopicPartition, ...]:
         """Convert partitions, and sort them by topic and number."""
         return tuple(sorted(self.pair(each) for each in partitions))

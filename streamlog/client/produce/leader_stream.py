@@ -31,7 +31,6 @@ More would only queue at the leader, while in the producer they can keep filling
 """
 MESSAGE_BYTES_WANTED: Final = 1024 * 1024
 """The target size of a message. It keeps the first batches from waiting for many later ones."""
-ENTRY_OVERHEAD_BYTES: Final = 64
 
 
 class StreamOwner(Protocol):

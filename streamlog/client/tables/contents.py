@@ -214,7 +214,9 @@ def _decode(deserializer: Deserializer, record: ConsumerRecord) -> Any:
             f"the value_deserializer raised {_text_of(error)}. Correct it, or write another value"
             f" for the key {record.key!r:.100}"
         )
-        raise RecordUndecodable(*record[:3], "value", remedy) from error
+        raise RecordUndecodable(
+            record.topic, record.partition, record.offset, "value", remedy
+        ) from error
 
 
 def _text_of(error: Exception) -> str:

@@ -24,7 +24,7 @@ from __future__ import annotations
 import heapq
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, NamedTuple
 
 from consumer_groups.commands import ExpireMember, ExpiryCause
 from consumer_groups.coordinator.queries import unowned
@@ -42,6 +42,30 @@ RETRY_MS: Final = 1_000.0
 HEAP_SLACK: Final = 64
 
 Key = tuple[GroupName, MemberId]
+
+
+class MemberInactivity(NamedTuple):
+    """How long a member has sent no heartbeat, and how long it has made no progress."""
+
+    silent_ms: float
+    idle_ms: float
+    """The time without progress, which is 0 while the member owns no partitions."""
+
+
+class StalledMember(NamedTuple):
+    """A member that owns partitions, but has made no progress for `idle_ms`."""
+
+    group: GroupName
+    member_id: MemberId
+    idle_ms: float
+
+
+class UnownedPartition(NamedTuple):
+    """A partition that a group subscribes to, but that has had no owner for `unowned_ms`."""
+
+    group: GroupName
+    partition: TopicPartition
+    unowned_ms: float
 
 
 @dataclass(slots=True)
@@ -161,29 +185,23 @@ class Deadlines:
         """Return when to check for expired members next, or None. It may turn out that none is due."""
         return self._heap[0][0] if self._heap else None
 
-    def stalled(self, now_ms: float, bound_ms: float) -> list[tuple[GroupName, MemberId, float]]:
-        """Return the members that own partitions but have made no progress for at least `bound_ms`.
-
-        Each item is (group, member id, milliseconds without progress).
-        """
+    def stalled(self, now_ms: float, bound_ms: float) -> list[StalledMember]:
+        """Return the members that own partitions but have made no progress for at least `bound_ms`."""
         return [
-            (*key, now_ms - watched.progressed_ms)
+            StalledMember(*key, now_ms - watched.progressed_ms)
             for key, watched in self._members.items()
             if watched.member.owned and now_ms - watched.progressed_ms >= bound_ms
         ]
 
     def vitals(
         self, name: GroupName, member_id: MemberId, now_ms: float
-    ) -> tuple[float, float] | None:
-        """Return the milliseconds since the member's last heartbeat and since its last progress.
-
-        The second value is 0 while it owns no partitions. Return None for an unknown member.
-        """
+    ) -> MemberInactivity | None:
+        """Return the time since the member's last heartbeat and progress, or None if it is unknown."""
         watched = self._members.get((name, member_id))
         if watched is None:
             return None
         idle_ms = now_ms - watched.progressed_ms if watched.member.owned else 0.0
-        return now_ms - watched.heard_ms, idle_ms
+        return MemberInactivity(now_ms - watched.heard_ms, idle_ms)
 
     def unowned_of(self, name: GroupName, now_ms: float) -> dict[TopicPartition, float]:
         """Return how long each unowned partition of the group has had no owner, in ms."""
@@ -191,15 +209,10 @@ class Deadlines:
         since = group.unowned_ms if group is not None else {}
         return {partition: now_ms - since_ms for partition, since_ms in since.items()}
 
-    def unowned(
-        self, now_ms: float, bound_ms: float
-    ) -> list[tuple[GroupName, TopicPartition, float]]:
-        """Return the subscribed partitions that have had no owner for at least `bound_ms`.
-
-        Each item is (group, partition, milliseconds without an owner).
-        """
+    def unowned(self, now_ms: float, bound_ms: float) -> list[UnownedPartition]:
+        """Return the subscribed partitions that have had no owner for at least `bound_ms`."""
         return [
-            (name, partition, now_ms - since_ms)
+            UnownedPartition(name, partition, now_ms - since_ms)
             for name, group in self._groups.items()
             for partition, since_ms in group.unowned_ms.items()
             if now_ms - since_ms >= bound_ms

@@ -26,9 +26,6 @@ from streamlog.model.purposes import settings_for
 from streamlog.model.settings.address import CLIENTS
 from streamlog.model.settings.node import NodeConfig
 
-TopicView = Topic
-"""A topic: topic_id, name, partitions by number, config, routing_epoch."""
-
 
 class NodeAddresses:
     """Implements replication.group.AddressBook on top of the view.

@@ -30,6 +30,7 @@ from consumer_groups.commands import (
 )
 from consumer_groups.coordinator import queries
 from consumer_groups.coordinator.state import CoordinatorState
+from consumer_groups.deadlines import MemberInactivity, StalledMember, UnownedPartition
 from consumer_groups.errors import GroupError
 from consumer_groups.errors import Reason as GroupReason
 from consumer_groups.records import OffsetsStaged, Record, StagingEnded
@@ -293,13 +294,13 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
             return True
         return self._lead is not None and self._lead.is_connected(name, member_id)
 
-    def vitals(self, name: GroupName, member_id: MemberId) -> tuple[float, float]:
+    def vitals(self, name: GroupName, member_id: MemberId) -> MemberInactivity:
         """Return the milliseconds since the member's last contact and since its last progress.
 
         The second is 0 while the member owns nothing. Both are 0 for an unknown member.
         """
         found = self._lead.vitals(name, member_id) if self._lead is not None else None
-        return found or (0.0, 0.0)
+        return found or MemberInactivity(0.0, 0.0)
 
     def held(self, name: GroupName, member_id: MemberId) -> dict[Held, int]:
         """Return the offset ranges that a connected member is working on, and for how many ms."""
@@ -318,11 +319,7 @@ class GroupCoordinator(Coordinator[CoordinatorState, Command, Record, Leading]):
         bounds = AlarmBounds(now.groups_alarm_no_progress_ms, now.groups_alarm_unowned_ms)
         return self._lead.findings(group, bounds)
 
-    def alarms(
-        self,
-    ) -> tuple[
-        list[tuple[GroupName, MemberId, float]], list[tuple[GroupName, TopicPartition, float]]
-    ]:
+    def alarms(self) -> tuple[list[StalledMember], list[UnownedPartition]]:
         """Return the stalled members and unowned partitions that exceed the alarm settings.
 
         Each comes with its duration in milliseconds. Only the leader returns any.

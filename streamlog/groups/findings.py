@@ -57,8 +57,8 @@ def _all(
     known = {view.name: None for view in group.topics.values()}
     for member in group.in_order():
         member_id = member.info.member_id
-        vitals = deadlines.vitals(group.name, member_id, now_ms)
-        idle_ms = vitals[1] if vitals is not None else 0.0
+        inactivity = deadlines.vitals(group.name, member_id, now_ms)
+        idle_ms = inactivity.idle_ms if inactivity is not None else 0.0
         if member.owned and bounds.no_progress_ms and idle_ms >= bounds.no_progress_ms:
             yield Finding(
                 NO_PROGRESS,

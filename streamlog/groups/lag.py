@@ -56,7 +56,7 @@ class GroupLagReader:
             place = (*position.partition, position.offset)
             if place not in asked:
                 asked[place] = None
-                leader = self._calls.leader_of(place[:2])
+                leader = self._calls.leader_of(position.partition)
                 if leader is not None:
                     by_node.setdefault(leader, []).append(place)
         found: dict[Place, Unread] = {}

@@ -18,7 +18,7 @@ from typing import Any, Final
 from consumer_groups.commands import Command, ExpireMember, TopicsChanged
 from consumer_groups.coordinator.queries import groups_to_refresh
 from consumer_groups.coordinator.state import CoordinatorState, Group
-from consumer_groups.deadlines import Deadlines
+from consumer_groups.deadlines import Deadlines, MemberInactivity, StalledMember, UnownedPartition
 from consumer_groups.errors import GroupError
 from consumer_groups.errors import Reason as GroupReason
 from consumer_groups.responses import Expired, Response
@@ -28,7 +28,6 @@ from consumer_groups.types import (
     MemberId,
     MemberInfo,
     TopicCatalog,
-    TopicPartition,
 )
 from replication.errors import ReplicationError
 from replication.intervals import gather_bounded
@@ -197,7 +196,7 @@ class Leading:
 
     # Queries for operators.
 
-    def vitals(self, name: GroupName, member_id: MemberId) -> tuple[float, float] | None:
+    def vitals(self, name: GroupName, member_id: MemberId) -> MemberInactivity | None:
         """Return the milliseconds since the member's last contact and since its last progress."""
         return self._deadlines.vitals(name, member_id, self._clock.monotonic_ms())
 
@@ -210,11 +209,11 @@ class Leading:
         """Return the group's current problems."""
         return findings_of(group, self._deadlines, self._clock.monotonic_ms(), bounds)
 
-    def stalled(self, bound_ms: float) -> list[tuple[GroupName, MemberId, float]]:
+    def stalled(self, bound_ms: float) -> list[StalledMember]:
         """Return the members that have made no progress for `bound_ms`, with the durations."""
         return self._deadlines.stalled(self._clock.monotonic_ms(), bound_ms)
 
-    def unowned(self, bound_ms: float) -> list[tuple[GroupName, TopicPartition, float]]:
+    def unowned(self, bound_ms: float) -> list[UnownedPartition]:
         """Return the partitions that have had no owner for `bound_ms`, with the durations."""
         return self._deadlines.unowned(self._clock.monotonic_ms(), bound_ms)
 

@@ -177,7 +177,7 @@ def restore(piece: RegistrySnapshot, state: State) -> Decision[RegistryChange]:
                 lookups.version_of(state, each.subject, each.version, include_deleted=True)
             _check_room(state, entry.user, entry.content.size_bytes() + ENTRY_BYTES * len(versions))
             records.append(RegistryChange(schema_added=entry.stored()))
-    new = (each for each in versions if state.versions.get(each[:2]) is None)
+    new = (each for each in versions if state.versions.get(each.key) is None)
     records += (RegistryChange(version_stored=each.stored()) for each in new)
     records += (
         RegistryChange(config_stored=each)
@@ -199,7 +199,7 @@ def conflict_of(saved: RegistrySnapshot, state: State) -> str:
         if (present := state.schemas.get(entry.schema_id)) and present.content != entry.content:
             return f"the registry has another schema with the id {entry.schema_id}"
     for version in map(Version.of, saved.versions):
-        if (known := state.versions.get(version[:2])) and known.schema_id != version.schema_id:
+        if (known := state.versions.get(version.key)) and known.schema_id != version.schema_id:
             return (
                 f"the registry has another version {version.number} of subject {version.subject!r}"
             )

@@ -79,6 +79,11 @@ class Version(NamedTuple):
     deleted: bool
     user: str
 
+    @property
+    def key(self) -> tuple[str, int]:
+        """The subject and the number, which identify the version."""
+        return self.subject, self.number
+
     @classmethod
     def of(cls, stored: StoredVersion) -> Version:
         """Build a version from its stored protobuf form."""
@@ -154,8 +159,10 @@ class State(NamedTuple):
 
     def referrers_of(self, version: Version) -> Iterator[int]:
         """Iterate over the ids of the schemas that refer to this version directly."""
-        key = version.subject, version.number
-        links = takewhile(lambda each: each[:2] == key, self.links.starting_at(key))
+        key = version.key
+        links = takewhile(
+            lambda each: (each.subject, each.number) == key, self.links.starting_at(key)
+        )
         return (each.schema_id for each in links)
 
     def own_config(self, subject: str) -> pb.SubjectConfig:

@@ -62,7 +62,7 @@ from replication.transport.messages import (
     HeartbeatAnswer,
     LedGroup,
 )
-from replication.transport.peers import Peers
+from replication.transport.peers import PeerLinkStatus, Peers
 from replication.types import (
     METADATA_GROUP,
     NOTHING_HEARD,
@@ -359,7 +359,7 @@ class MultiRaft:
         oldest_ms = self._node.writes.oldest_ms()
         return 0.0 if oldest_ms is None else max(0.0, self._clock.monotonic_ms() - oldest_ms)
 
-    def peer_queues(self) -> Mapping[NodeId, tuple[bool, int]]:
+    def peer_queues(self) -> Mapping[NodeId, PeerLinkStatus]:
         """Return, per peer, whether its control stream is up and its queued entry bytes."""
         return self._peers.queues()
 

@@ -7,7 +7,7 @@ request. A message that cannot be sent now is dropped, as on any network, and Ra
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import assert_never
+from typing import NamedTuple, assert_never
 
 from replication.errors import violate
 from replication.group import AddressBook
@@ -35,6 +35,15 @@ from replication.transport.messages import (
 )
 from replication.transport.settings import TransportSettings
 from replication.types import GroupId, NodeId
+
+
+class PeerLinkStatus(NamedTuple):
+    """The state of this node's link to one peer, for metrics."""
+
+    is_connected: bool
+    """Whether the control stream is up."""
+    queued_bytes: int
+    """The size of the entries that wait for the append stream."""
 
 
 class Peers:
@@ -111,19 +120,10 @@ class Peers:
             await link.stop()
         await self._tasks.stop()
 
-    def connected(self) -> Sequence[NodeId]:
-        """Return the peers whose control stream is up, in the order in which they became known."""
-        return [node_id for node_id, link in self._links.items() if link.control_up]
-
-    def is_connected(self, node_id: NodeId) -> bool:
-        """Return whether the control stream to the peer is up."""
-        link = self._links.get(node_id)
-        return link is not None and link.control_up
-
-    def queues(self) -> dict[NodeId, tuple[bool, int]]:
+    def queues(self) -> dict[NodeId, PeerLinkStatus]:
         """Return, per peer, whether its control stream is up and its queued entry bytes."""
         return {
-            node_id: (link.control_up, link.appends.queued_bytes)
+            node_id: PeerLinkStatus(link.control_up, link.appends.queued_bytes)
             for node_id, link in self._links.items()
         }
 

@@ -243,5 +243,5 @@ def _by_end(names: Iterable[str]) -> dict[int | None, list[tuple[Stamp, str]]]:
     found: dict[int | None, list[tuple[Stamp, str]]] = {}
     for name in names:
         if (parsed := formats.parse_name(name)) is not None:
-            found.setdefault(parsed[1], []).append((parsed[0], name))
+            found.setdefault(parsed.end, []).append((parsed.stamp, name))
     return found

@@ -28,7 +28,8 @@ def unlisted(
     """
     listed = {catalog_name(stamp), *(entry.name for entry in catalog)}
     others = ((name, parse_name(name)) for name in sizes if name not in listed)
-    return [name for name, parsed in others if parsed is not None and parsed[0][:2] <= decided]
+    stamps = ((name, parsed.stamp) for name, parsed in others if parsed is not None)
+    return [name for name, written in stamps if (written.term, written.serial) <= decided]
 
 
 def loss_in(sizes: Mapping[str, int], catalog: Catalog, location: str) -> str:

@@ -16,7 +16,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import count
-from typing import Final
+from typing import Final, NamedTuple
 
 from replication.cluster_clock import ClusterClock
 from replication.errors import ReplicationError
@@ -62,6 +62,13 @@ class Shared:
     """The time before which erasing would exceed the cleaner's rate."""
 
 
+class OldestTierObjects(NamedTuple):
+    """The first entries of a tier's catalog, which retention needs, and that catalog's stamp."""
+
+    stamp: Stamp | None
+    entries: Catalog
+
+
 class TieredReplica:
     """Uploads, erases, sweeps and frees the disk for one replica of a tiered partition.
 
@@ -77,7 +84,7 @@ class TieredReplica:
         """The size of the segments that wait for their upload, and when the wait began."""
         self.is_unfinished = False
         """Whether there is work left that needs no new entry in the log."""
-        self.oldest: tuple[Stamp | None, Catalog] = None, Catalog()
+        self.oldest = OldestTierObjects(None, Catalog())
         """The first entries of the catalog that this replica last saw as the leader."""
         self.found: Stamp | None = None
         """The last catalog that this replica has found in the store."""
@@ -133,7 +140,7 @@ class TieredReplica:
 
     async def _upload(self, config: TopicConfig) -> None:
         """Create the tier, add the segments that are due, or drop the expired objects."""
-        due, oldest = await self._due(config), self.oldest[1]
+        due, oldest = await self._due(config), self.oldest.entries
         if not self.due_bytes:
             self.due_since_ms = self._now_ms()
         self.due_bytes = sum(each.size_bytes for each in due)
@@ -195,7 +202,7 @@ class TieredReplica:
     async def _commit(self, change: TierChange) -> None:
         await change.commit()
         self.found, self._is_catalog_lost = change.stamp, False
-        self.oldest = change.stamp, change.catalog.part(0, EXPIRED_MAX)
+        self.oldest = OldestTierObjects(change.stamp, change.catalog.part(0, EXPIRED_MAX))
         if change.is_rebuilt:
             _LOG.warning("tier_catalog_rebuilt", extra={"folder": self._folder.location})
         if change.leaves_garbage:
@@ -226,7 +233,7 @@ class TieredReplica:
                 self._is_catalog_lost = True
                 return
             if leads:
-                self.oldest = tier.stamp, catalog.part(0, EXPIRED_MAX)
+                self.oldest = OldestTierObjects(tier.stamp, catalog.part(0, EXPIRED_MAX))
             sizes = await self._folder.sizes()
             self._loss = await run(partial(garbage.loss_in, sizes, catalog, self._folder.location))
             for name in await run(partial(garbage.unlisted, sizes, catalog, tier.stamp, decided)):

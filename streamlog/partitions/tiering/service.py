@@ -96,7 +96,9 @@ class Tiering:
         if (tier := _tier_of(group)) is None:
             return []
         replica = self._replica(group.creation.group_id)
-        oldest = replica.oldest[1] if replica and replica.oldest[0] == tier.stamp else Catalog()
+        oldest = Catalog()
+        if replica and replica.oldest.stamp == tier.stamp:
+            oldest = replica.oldest.entries
         return remote_extents(tier, oldest, start_offset(group), group.creation, now_ms)
 
     def has_erased(self, log: GroupLog, position: Position) -> bool:

@@ -53,7 +53,8 @@ class Entry(NamedTuple):
     @property
     def name(self) -> str:
         """The object's name within its partition's folder."""
-        return _stamped(f"{self.base:020d}-{self.end:020d}", Stamp(*self[:3]))
+        stamp = Stamp(self.term, self.serial, self.attempt)
+        return _stamped(f"{self.base:020d}-{self.end:020d}", stamp)
 
     def restamped(self, stamp: Stamp) -> Entry:
         """Return the entry for an object that replaces this one."""
@@ -127,15 +128,20 @@ def _stamped(text: str, stamp: Stamp) -> str:
     return f"{text}-{stamp.term}-{stamp.serial}-{stamp.attempt:016x}"
 
 
-def parse_name(name: str) -> tuple[Stamp, int | None] | None:
-    """Return the stamp and the end offset in an object's name, or None if no tier uses such a name.
+class ParsedObjectName(NamedTuple):
+    """The values in the name of an object or a catalog of a tier."""
 
-    The end offset is None for a catalog, and for the leftover of a failed write.
-    """
+    stamp: Stamp
+    end: int | None
+    """The object's end offset, or None for a catalog and for the leftover of a failed write."""
+
+
+def parse_name(name: str) -> ParsedObjectName | None:
+    """Return the stamp and the end offset in an object's name, or None if no tier uses such a name."""
     if (found := _NAME.fullmatch(name)) is None:
         return None
     stamp = Stamp(int(found[2]), int(found[3]), int(found[4], 16))
-    return stamp, int(found[1]) if found[1] and not found[5] else None
+    return ParsedObjectName(stamp, int(found[1]) if found[1] and not found[5] else None)
 
 
 def encode_object(entry: Entry, blocks: Sequence[bytes]) -> tuple[Entry, bytes]:

@@ -8,6 +8,7 @@ from typing import Any
 
 import typer
 
+from streamlog.cli.option_groups import expand_option_groups
 from streamlog.cli.options import examples
 
 
@@ -22,6 +23,7 @@ class Command:
         Args:
             name: The name that the user types.
             handler: The function to run. `on_cluster` supplies its `admin` and `target` parameters.
+                A parameter that is an `OptionGroup` stands for that group's options.
             lines: Example command lines for the help.
             reference: Text that the help shows above the examples.
         """
@@ -30,7 +32,7 @@ class Command:
 
     def register(self, application: typer.Typer) -> None:
         """Add the command to `application`."""
-        handler = self._handler
+        handler = expand_option_groups(self._handler)
         if {"admin", "target"} & inspect.signature(handler).parameters.keys():
             from streamlog.cli.remote import on_cluster  # It loads asyncio.
 

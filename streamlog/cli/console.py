@@ -12,17 +12,13 @@ from streamlog.cli import security
 from streamlog.cli.command import Command
 from streamlog.cli.http_endpoint import (
     Bind,
-    CaFile,
     CertFile,
+    ClusterWithoutLogin,
     Endpoint,
     KeyFile,
-    ProfileWithoutLogin,
-    Tls,
-    cluster_without_login,
     lacking_extra,
 )
 from streamlog.cli.output import note
-from streamlog.cli.remote import Bootstrap
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 if TYPE_CHECKING:
@@ -56,10 +52,8 @@ def console(
     ] = False,
     https_cert_file: CertFile = None,
     https_key_file: KeyFile = None,
-    bootstrap: Bootstrap = None,
-    profile: ProfileWithoutLogin = None,
-    ca_file: CaFile = None,
-    tls: Tls = None,
+    *,
+    cluster: ClusterWithoutLogin,
     public_url: Annotated[
         str,
         typer.Option(
@@ -93,7 +87,7 @@ def console(
         raise CommandFailed(
             f"--allow-host {wrong[0]!r} must be a host name without a port or path", EXIT_USAGE
         )
-    addresses, trust = cluster_without_login(bootstrap, profile, ca_file, tls)
+    addresses, trust = cluster.addresses_and_trust()
     if endpoint.is_exposed and not endpoint.https:
         note(
             "passwords and records cross the network in clear text; give --https-cert-file,"

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import socket
+from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, NamedTuple
 
@@ -11,6 +12,8 @@ import typer
 
 from streamlog.cli import security
 from streamlog.cli.completion import complete_profiles
+from streamlog.cli.option_groups import OptionGroup
+from streamlog.cli.remote import Bootstrap
 from streamlog.cli.target import resolve_target
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.hosts import is_loopback, split_address
@@ -28,16 +31,6 @@ CertFile = Annotated[
 KeyFile = Annotated[
     Path | None, typer.Option(metavar="FILE", help="The private key of the HTTPS certificate.")
 ]
-ProfileWithoutLogin = Annotated[
-    str | None,
-    typer.Option(
-        metavar="NAME",
-        help="Use the addresses and the CA of this profile. Its login is never used.",
-        autocompletion=complete_profiles,
-    ),
-]
-CaFile = Annotated[str | None, security.option("ca_file")]
-Tls = Annotated[bool | None, security.option("tls")]
 
 
 class Endpoint(NamedTuple):
@@ -98,19 +91,31 @@ class Endpoint(NamedTuple):
         return f"{'https' if self.https else 'http'}://{host}:{listener.getsockname()[1]}"
 
 
-def cluster_without_login(
-    bootstrap: str | None, profile: str | None, ca_file: str | None, tls: bool | None
-) -> tuple[str, Security]:
-    """Return the cluster's addresses and TLS settings, without the login of the profile.
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClusterWithoutLogin(OptionGroup):
+    """The options that select the cluster for a server whose own clients each log in to it."""
 
-    This is for a server whose own clients each log in to the cluster.
-    """
-    target = resolve_target(bootstrap, profile, os.environ)
-    if target.note:
-        typer.echo(f"note: {target.note}", err=True)
-    texts = security.merged({"ca_file": ca_file, "tls": tls}, os.environ, target.of_profile)
-    trust = {key: text for key, text in texts.items() if key in ("ca_file", "tls")}
-    return target.bootstrap, security.security_of(trust, ask=False)
+    bootstrap: Bootstrap = None
+    profile: Annotated[
+        str | None,
+        typer.Option(
+            metavar="NAME",
+            help="Use the addresses and the CA of this profile. Its login is never used.",
+            autocompletion=complete_profiles,
+        ),
+    ] = None
+    ca_file: Annotated[str | None, security.option("ca_file")] = None
+    tls: Annotated[bool | None, security.option("tls")] = None
+
+    def addresses_and_trust(self) -> tuple[str, Security]:
+        """Return the cluster's addresses and TLS settings, without the login of the profile."""
+        target = resolve_target(self.bootstrap, self.profile, os.environ)
+        if target.note:
+            typer.echo(f"note: {target.note}", err=True)
+        options = {"ca_file": self.ca_file, "tls": self.tls}
+        texts = security.merged(options, os.environ, target.of_profile)
+        trust = {key: text for key, text in texts.items() if key in options}
+        return target.bootstrap, security.security_of(trust, ask=False)
 
 
 def lacking_extra(extra: str, *modules: str) -> str:

@@ -8,26 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
-from streamlog.cli.access.acl_options import (
-    AsConsumer,
-    AsProducer,
-    Cluster,
-    Exchanges,
-    Groups,
-    MqttTopics,
-    Operations,
-    Prefix,
-    Principal,
-    Resource,
-    ServiceBusQueues,
-    ServiceBusTopics,
-    Subjects,
-    Topics,
-    TransactionalIds,
-    acls_of,
-    entity_resources,
-    resources_of,
-)
+from streamlog.cli.access.acl_options import AclOptions, Principal, Resource, ResourceOptions
 from streamlog.cli.access.changes import Force, altering, change
 from streamlog.cli.access.rows import only, row_of
 from streamlog.cli.command import Command, Group
@@ -51,37 +32,19 @@ def _adding(help_text: str, *, deny: bool) -> Callable[..., None]:
     def add(
         target: Target,
         principal: Principal,
-        topics: Topics = None,
-        groups: Groups = None,
-        subjects: Subjects = None,
-        transactional_ids: TransactionalIds = None,
-        exchanges: Exchanges = None,
-        mqtt_topics: MqttTopics = None,
-        servicebus_queues: ServiceBusQueues = None,
-        servicebus_topics: ServiceBusTopics = None,
-        cluster: Cluster = False,
-        prefix: Prefix = False,
-        words: Operations = None,
-        producer: AsProducer = False,
-        consumer: AsConsumer = False,
+        options: AclOptions,
         force: Force = False,
         dry_run: DryRun = False,
         output: OutputOption = Output.TABLE,
     ) -> None:
-        entities = entity_resources(servicebus_queues, servicebus_topics, prefix=prefix)
-        on = resources_of(
-            topics, groups, subjects, transactional_ids, exchanges, mqtt_topics, entities, cluster
-        )
-        acls = acls_of(
-            principal, on, words, producer=producer, consumer=consumer, prefix=prefix, deny=deny
-        )
+        acls = options.acls(principal, deny=deny)
 
         async def alter(admin: Admin, validate_only: bool) -> AccessChange:
             made = await admin.alter_access(put=acls, force=force, validate_only=validate_only)
-            if topics and not prefix:
-                await _note_missing_topics(admin, topics)
-            if servicebus_queues:
-                await _note_missing_queues(admin, servicebus_queues)
+            if options.topics and not options.prefix:
+                await _note_missing_topics(admin, options.topics)
+            if options.servicebus_queues:
+                await _note_missing_queues(admin, options.servicebus_queues)
             return made
 
         change(target, alter, output, dry_run=dry_run)
@@ -124,19 +87,7 @@ async def _note_missing_queues(admin: Admin, paths: list[str]) -> None:
 def delete(
     target: Target,
     principal: Principal,
-    topics: Topics = None,
-    groups: Groups = None,
-    subjects: Subjects = None,
-    transactional_ids: TransactionalIds = None,
-    exchanges: Exchanges = None,
-    mqtt_topics: MqttTopics = None,
-    servicebus_queues: ServiceBusQueues = None,
-    servicebus_topics: ServiceBusTopics = None,
-    cluster: Cluster = False,
-    prefix: Prefix = False,
-    words: Operations = None,
-    producer: AsProducer = False,
-    consumer: AsConsumer = False,
+    options: AclOptions,
     deny: Annotated[
         bool, typer.Option("--deny", help="Delete deny ACLs instead of allow ACLs.")
     ] = False,
@@ -149,13 +100,7 @@ def delete(
     Give the same options that added them. If one of them does not exist, none is deleted. Another
     ACL may still allow the same operation, which 'streamlog access check' shows.
     """
-    entities = entity_resources(servicebus_queues, servicebus_topics, prefix=prefix)
-    on = resources_of(
-        topics, groups, subjects, transactional_ids, exchanges, mqtt_topics, entities, cluster
-    )
-    acls = acls_of(
-        principal, on, words, producer=producer, consumer=consumer, prefix=prefix, deny=deny
-    )
+    acls = options.acls(principal, deny=deny)
     change(target, altering(remove=acls, force=force), output, dry_run=dry_run)
 
 
@@ -165,30 +110,12 @@ async def list_acls(
         str | None,
         typer.Argument(metavar="[PRINCIPAL]", help="List only the ACLs of this principal."),
     ] = None,
-    topics: Topics = None,
-    groups: Groups = None,
-    subjects: Subjects = None,
-    transactional_ids: TransactionalIds = None,
-    exchanges: Exchanges = None,
-    mqtt_topics: MqttTopics = None,
-    servicebus_queues: ServiceBusQueues = None,
-    servicebus_topics: ServiceBusTopics = None,
-    cluster: Cluster = False,
+    *,
+    options: ResourceOptions,
     output: OutputOption = Output.TABLE,
 ) -> None:
     """List all ACLs, or those that apply to given resources."""
-    entities = entity_resources(servicebus_queues, servicebus_topics)
-    resources = resources_of(
-        topics,
-        groups,
-        subjects,
-        transactional_ids,
-        exchanges,
-        mqtt_topics,
-        entities,
-        cluster,
-        needed=False,
-    )
+    resources = options.resources(needed=False)
     rows = [
         row_of(acl)
         for acl in only(Acl, await admin.describe_access())

@@ -7,19 +7,7 @@ from typing import TYPE_CHECKING, Annotated, Final
 
 import typer
 
-from streamlog.cli.access.acl_options import (
-    Cluster,
-    Exchanges,
-    Groups,
-    MqttTopics,
-    ServiceBusQueues,
-    ServiceBusTopics,
-    Subjects,
-    Topics,
-    TransactionalIds,
-    entity_resources,
-    resources_of,
-)
+from streamlog.cli.access.acl_options import ResourceOptions
 from streamlog.cli.access.rows import names_cell, row_of
 from streamlog.cli.command import Command, Group
 from streamlog.cli.output import Cell, Output, OutputOption, note, say, show, table
@@ -47,15 +35,8 @@ async def check(
             "principal that an ACL names.",
         ),
     ] = "",
-    topics: Topics = None,
-    groups: Groups = None,
-    subjects: Subjects = None,
-    transactional_ids: TransactionalIds = None,
-    exchanges: Exchanges = None,
-    mqtt_topics: MqttTopics = None,
-    servicebus_queues: ServiceBusQueues = None,
-    servicebus_topics: ServiceBusTopics = None,
-    cluster: Cluster = False,
+    *,
+    options: ResourceOptions,
     output: OutputOption = Output.TABLE,
 ) -> None:
     """Show who may do what with a resource, and why.
@@ -64,10 +45,7 @@ async def check(
     """
     from streamlog.client import ClientError
 
-    entities = entity_resources(servicebus_queues, servicebus_topics)
-    resources = resources_of(
-        topics, groups, subjects, transactional_ids, exchanges, mqtt_topics, entities, cluster
-    )
+    resources = options.resources()
     try:
         decisions = [
             (kind, name, each)

@@ -6,6 +6,7 @@ import asyncio
 import secrets
 from collections import Counter
 from contextlib import suppress
+from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated, Final
 
@@ -16,6 +17,7 @@ from streamlog.cli.access.new_secret import NewSecret, SaveTo
 from streamlog.cli.access.rows import names_cell, only, row_of
 from streamlog.cli.command import Command, Group
 from streamlog.cli.names import hint
+from streamlog.cli.option_groups import OptionGroup
 from streamlog.cli.options import DryRun, Yes
 from streamlog.cli.output import Output, OutputOption, counted, say, show, table
 from streamlog.cli.security import ask_password
@@ -40,18 +42,27 @@ PASSWORD_BYTES: Final = 16
 LIST_QUEUES_S: Final = 3
 
 UserName = Annotated[str, typer.Argument(metavar="USER", help="Name of the user.")]
-_FromFile = Annotated[
-    Path | None,
-    typer.Option("--new-password-file", metavar="FILE", help="Read the password from a file."),
-]
-_Prompt = Annotated[bool, typer.Option("--prompt", help="Ask for the password at the terminal.")]
-_Without = Annotated[
-    bool,
-    typer.Option(
-        "--no-password",
-        help="Set no password. The user can then log in only with an API key or a certificate.",
-    ),
-]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PasswordOptions(OptionGroup):
+    """The options that say where a user's new password comes from. They exclude each other."""
+
+    save_to: SaveTo = None
+    from_file: Annotated[
+        Path | None,
+        typer.Option("--new-password-file", metavar="FILE", help="Read the password from a file."),
+    ] = None
+    prompt: Annotated[
+        bool, typer.Option("--prompt", help="Ask for the password at the terminal.")
+    ] = False
+    without: Annotated[
+        bool,
+        typer.Option(
+            "--no-password",
+            help="Set no password. The user can then log in only with an API key or a certificate.",
+        ),
+    ] = False
 
 
 def create(
@@ -63,10 +74,8 @@ def create(
         list[str] | None,
         typer.Option("--role", metavar="ROLE", help="Give the user this role; may be repeated."),
     ] = None,
-    save_to: SaveTo = None,
-    from_file: _FromFile = None,
-    prompt: _Prompt = False,
-    without: _Without = False,
+    *,
+    password_options: PasswordOptions,
     dry_run: DryRun = False,
     output: OutputOption = Output.TABLE,
 ) -> None:
@@ -74,7 +83,7 @@ def create(
 
     The user has no permissions until an ACL grants them to the user or to one of its roles.
     """
-    password, secret = _password(name, save_to, from_file, prompt, without)
+    password, secret = _password(name, password_options)
     change(
         target,
         lambda admin, dry: admin.create_user(name, password, roles=roles or (), validate_only=dry),
@@ -87,10 +96,7 @@ def create(
 def set_password(
     target: Target,
     name: UserName,
-    save_to: SaveTo = None,
-    from_file: _FromFile = None,
-    prompt: _Prompt = False,
-    without: _Without = False,
+    password_options: PasswordOptions,
     yes: Yes = False,
     dry_run: DryRun = False,
     output: OutputOption = Output.TABLE,
@@ -99,7 +105,7 @@ def set_password(
 
     Sessions and streams that were opened with the old password end. API keys remain valid.
     """
-    password, secret = _password(name, save_to, from_file, prompt, without)
+    password, secret = _password(name, password_options)
     change(
         target,
         lambda admin, dry: admin.set_password(name, password, validate_only=dry),
@@ -110,27 +116,25 @@ def set_password(
     )
 
 
-def _password(
-    name: str, save_to: Path | None, from_file: Path | None, prompt: bool, without: bool
-) -> tuple[str | None, NewSecret | None]:
+def _password(name: str, options: PasswordOptions) -> tuple[str | None, NewSecret | None]:
     """Return the password, and a `NewSecret` if it was generated. Raises CommandFailed."""
     from streamlog.client.connections.credential_files import read_password
     from streamlog.client.security import checked_password
     from streamlog.files.small_files import password_warning
 
     flag = "--new-password-file"
-    if sum(map(bool, (save_to, from_file, prompt, without))) > 1:
+    if sum(map(bool, (options.save_to, options.from_file, options.prompt, options.without))) > 1:
         raise CommandFailed(
             f"give only one of --save-to, {flag}, --prompt and --no-password", EXIT_USAGE
         )
-    if without:
+    if options.without:
         return None, None
-    if prompt:
+    if options.prompt:
         typed = ask_password(f"new password of {name}", flag)
         if ask_password("the same again", flag) != typed:
             raise CommandFailed("the two passwords differ; nothing was changed", EXIT_USAGE)
         return typed, None
-    if from_file:
+    if from_file := options.from_file:
         try:
             text = read_password(flag, from_file, once=True)
             if warning := password_warning(text):
@@ -139,7 +143,7 @@ def _password(
         except ValueError as error:
             raise CommandFailed(str(error), EXIT_USAGE) from None
     generated = secrets.token_hex(PASSWORD_BYTES)
-    return generated, NewSecret("password", generated, save_to)
+    return generated, NewSecret("password", generated, options.save_to)
 
 
 async def list_users(admin: Admin, output: OutputOption = Output.TABLE) -> None:

@@ -12,18 +12,9 @@ from typing import TYPE_CHECKING, Annotated, Final
 import typer
 
 from streamlog.cli import security
-from streamlog.cli.http_endpoint import (
-    Bind,
-    CaFile,
-    CertFile,
-    Endpoint,
-    KeyFile,
-    ProfileWithoutLogin,
-    Tls,
-    cluster_without_login,
-)
+from streamlog.cli.http_endpoint import Bind, CertFile, ClusterWithoutLogin, Endpoint, KeyFile
 from streamlog.cli.output import note
-from streamlog.cli.remote import Bootstrap, policy
+from streamlog.cli.remote import policy
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 if TYPE_CHECKING:
@@ -53,10 +44,8 @@ def serve(
             " can use a secured cluster. Every program on this machine gets its permissions.",
         ),
     ] = None,
-    bootstrap: Bootstrap = None,
-    profile: ProfileWithoutLogin = None,
-    ca_file: CaFile = None,
-    tls: Tls = None,
+    *,
+    cluster: ClusterWithoutLogin,
 ) -> None:
     """Serve the Google Pub/Sub API until Ctrl-C.
 
@@ -67,7 +56,7 @@ def serve(
     from streamlog.adapters import process
 
     endpoint = Endpoint.of(bind, https_cert_file, https_key_file)
-    addresses, trust = cluster_without_login(bootstrap, profile, ca_file, tls)
+    addresses, trust = cluster.addresses_and_trust()
     if problem := _problem(endpoint, project, trust, shares_token=bool(shared_token_file)):
         raise CommandFailed(problem, EXIT_USAGE)
     require_pubsub()

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import asdict
+from dataclasses import asdict, dataclass
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
@@ -16,6 +16,7 @@ from streamlog.cli.messaging.options import (
     say_created,
     show_all,
 )
+from streamlog.cli.option_groups import OptionGroup
 from streamlog.cli.output import Output, OutputOption, note, say
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.messaging.entries import EXCHANGE, QUEUE, TOPIC
@@ -32,25 +33,53 @@ def _name(flag: str, meaning: str) -> Any:
     return typer.Option(flag, metavar="NAME", help=meaning)
 
 
-Source = Annotated[
-    str, typer.Argument(metavar="SOURCE", help="The exchange that the messages come from.")
-]
-FromTopic = Annotated[
-    bool, typer.Option("--from-topic", help="SOURCE is a topic. This needs --to-exchange.")
-]
-ToQueue = Annotated[str | None, _name("--to-queue", "The queue that gets the messages.")]
-ToExchange = Annotated[str | None, _name("--to-exchange", "The exchange that routes them further.")]
-ToTopic = Annotated[str | None, _name("--to-topic", "The topic that stores them as records.")]
-Key = Annotated[
-    str,
-    typer.Option(
-        "--key",
-        metavar="KEY",
-        help="The binding key. In a topic exchange, * matches one word, and # matches any number of"
-        " words. Default: the empty key.",
-        show_default=False,
-    ),
-]
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BindingOptions(OptionGroup):
+    """The argument and the options that identify one binding."""
+
+    source: Annotated[
+        str, typer.Argument(metavar="SOURCE", help="The exchange that the messages come from.")
+    ]
+    queue: Annotated[str | None, _name("--to-queue", "The queue that gets the messages.")] = None
+    exchange: Annotated[
+        str | None, _name("--to-exchange", "The exchange that routes them further.")
+    ] = None
+    topic: Annotated[str | None, _name("--to-topic", "The topic that stores them as records.")] = (
+        None
+    )
+    key: Annotated[
+        str,
+        typer.Option(
+            "--key",
+            metavar="KEY",
+            help="The binding key. In a topic exchange, * matches one word, and # matches any number of"
+            " words. Default: the empty key.",
+            show_default=False,
+        ),
+    ] = ""
+    from_topic: Annotated[
+        bool, typer.Option("--from-topic", help="SOURCE is a topic. This needs --to-exchange.")
+    ] = False
+    vhost: Vhost = "/"
+    arguments: Arguments = None
+
+    def text_and_ends(self) -> tuple[str, dict[str, str]]:
+        """Return a description of the binding, and the keyword arguments that identify it to `Admin`.
+
+        Raises CommandFailed unless exactly one destination is given.
+        """
+        destination_kind, destination = _one_of("--to-", self.queue, self.exchange, self.topic)
+        source_kind = TOPIC if self.from_topic else EXCHANGE
+        text = f"binding from {source_kind} {self.source!r} to {destination_kind} {destination!r}"
+        if self.key:
+            text += f" with the key {self.key!r}"
+        return text, {
+            "source_kind": source_kind,
+            "source": self.source,
+            "destination_kind": destination_kind,
+            "destination": destination,
+            "key": self.key,
+        }
 
 
 async def list_bindings(
@@ -71,31 +100,23 @@ async def list_bindings(
 
 
 async def create(
-    admin: Admin,
-    source: Source,
-    queue: ToQueue = None,
-    exchange: ToExchange = None,
-    topic: ToTopic = None,
-    key: Key = "",
-    from_topic: FromTopic = False,
-    vhost: Vhost = "/",
-    arguments: Arguments = None,
-    output: OutputOption = Output.TABLE,
+    admin: Admin, binding: BindingOptions, output: OutputOption = Output.TABLE
 ) -> None:
     """Bind a queue, an exchange or a topic to a source.
 
     With --from-topic, each new record of the topic is published to the exchange, with its key as the
     routing key. A binding from or to a topic works only while you keep your permissions on both ends.
     """
-    what, ends = _ends(source, from_topic, _one_of("--to-", queue, exchange, topic), key)
-    given = arguments_of(arguments)
+    what, ends = binding.text_and_ends()
+    given = arguments_of(binding.arguments)
+    source, key, vhost = binding.source, binding.key, binding.vhost
     if why := why_mistaken(source, key):
         raise CommandFailed(
-            why + ", and 'streamlog mqtt bind' takes filters" * bool(topic), EXIT_USAGE
+            why + ", and 'streamlog mqtt bind' takes filters" * bool(binding.topic), EXIT_USAGE
         )
 
     async def owners() -> list[str]:
-        if not (name := source if from_topic else topic):
+        if not (name := source if binding.from_topic else binding.topic):
             return []  # Only a binding from or to a topic depends on its owner.
         found = await admin.list_bindings(vhost=vhost, kind=TOPIC, name=name)
         return [
@@ -107,34 +128,25 @@ async def create(
     say_created(f"the {what}", output, created=created, owners=before + await owners())
     if source == TOPIC_EXCHANGE and "/" in key:
         note("a slash in this key matches a dot in an MQTT topic; the topic a/b has the key a.b")
-    if not (key or from_topic):
+    if not (key or binding.from_topic):
         for each in await admin.list_exchanges(vhost=vhost, name=source):
             if each.type in {"direct", "topic"}:
                 note("without --key, this binding matches only messages with an empty routing key")
 
 
 async def delete(
-    admin: Admin,
-    source: Source,
-    queue: ToQueue = None,
-    exchange: ToExchange = None,
-    topic: ToTopic = None,
-    key: Key = "",
-    from_topic: FromTopic = False,
-    vhost: Vhost = "/",
-    arguments: Arguments = None,
-    output: OutputOption = Output.TABLE,
+    admin: Admin, binding: BindingOptions, output: OutputOption = Output.TABLE
 ) -> None:
     """Delete a binding.
 
     Give the options with which it was created. The destination keeps the messages that it has.
     """
-    what, ends = _ends(source, from_topic, _one_of("--to-", queue, exchange, topic), key)
-    given = arguments_of(arguments)
-    if not await admin.delete_binding(**ends, vhost=vhost, arguments=given):
+    what, ends = binding.text_and_ends()
+    given = arguments_of(binding.arguments)
+    if not await admin.delete_binding(**ends, vhost=binding.vhost, arguments=given):
         raise CommandFailed(
-            f"the virtual host {vhost!r} has no {what}; the key and the arguments must be those that"
-            " 'streamlog messaging binding list' shows"
+            f"the virtual host {binding.vhost!r} has no {what}; the key and the arguments must be"
+            " those that 'streamlog messaging binding list' shows"
         )
     say(f"deleted the {what}", {"deleted": True}, output)
 
@@ -146,15 +158,6 @@ def _one_of(prefix: str, *names: str | None) -> tuple[str, str]:
         why = f"give exactly one of {prefix}queue, {prefix}exchange and {prefix}topic"
         raise CommandFailed(why, EXIT_USAGE)
     return given[0]
-
-
-def _ends(
-    source: str, from_topic: bool, to: tuple[str, str], key: str
-) -> tuple[str, dict[str, str]]:
-    """Return a description of a binding, and the keyword arguments that identify it to `Admin`."""
-    kind, with_key = TOPIC if from_topic else EXCHANGE, f" with the key {key!r}" if key else ""
-    ends = {"source_kind": kind, "source": source, "destination_kind": to[0], "destination": to[1]}
-    return f"binding from {kind} {source!r} to {to[0]} {to[1]!r}{with_key}", ends | {"key": key}
 
 
 COMMANDS = Group(

@@ -11,7 +11,7 @@ from streamlog.cli.confirm import confirm
 from streamlog.cli.options import PARTITIONS_MAX, DryRun, Yes, number_option
 from streamlog.cli.output import Output, OutputOption, counted, say, time_text
 from streamlog.cli.queues.describe import definition_of, definition_text
-from streamlog.cli.queues.filters import AllOf, AnyOf, Key, NoneOf, filter_of
+from streamlog.cli.queues.filters import FilterOptions
 from streamlog.cli.records.positions import parse_time
 from streamlog.cli.target import Target
 from streamlog.cli.topics.change import parse_pairs
@@ -56,10 +56,8 @@ async def create(
         str, typer.Argument(metavar="QUEUE", help="1 to 200 characters of [a-zA-Z0-9._-].")
     ],
     topics: Annotated[list[str] | None, _TOPIC] = None,
-    key: Key = None,
-    all_of: AllOf = None,
-    any_of: AnyOf = None,
-    none_of: NoneOf = None,
+    *,
+    filters: FilterOptions,
     settings: Settings = None,
     labels: Labels = None,
     from_end: FromEnd = False,
@@ -88,7 +86,7 @@ async def create(
     """
     from streamlog.client import Binding
 
-    wanted = filter_of(key, all_of, any_of, none_of)
+    wanted = filters.as_arguments()
     config, named = parse_pairs(settings or [], QUEUE_SETTINGS), parse_pairs(labels or [], {})
     create_topic = create_topic or not topics
     if partitions and not create_topic:
@@ -119,10 +117,8 @@ async def alter(
         ),
     ] = None,
     topics: Annotated[list[str] | None, _TOPIC] = None,
-    key: Key = None,
-    all_of: AllOf = None,
-    any_of: AnyOf = None,
-    none_of: NoneOf = None,
+    *,
+    filters: FilterOptions,
     unbind: Annotated[
         list[str] | None,
         typer.Option(
@@ -154,7 +150,7 @@ async def alter(
     """
     from streamlog.client import Binding
 
-    wanted, topics, unbind = filter_of(key, all_of, any_of, none_of), topics or [], unbind or []
+    wanted, topics, unbind = filters.as_arguments(), topics or [], unbind or []
     config, named = parse_pairs(settings or [], QUEUE_SETTINGS), parse_pairs(labels or [], {})
     if not topics and (from_end or any(wanted.values())):
         raise CommandFailed("filters and --from-end need --topic", EXIT_USAGE)

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-import inspect
 from collections.abc import Awaitable, Callable
-from functools import partial, wraps
+from dataclasses import dataclass, field
+from functools import partial
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
@@ -12,6 +12,7 @@ import typer
 from streamlog.cli.completion import QueueName
 from streamlog.cli.confirm import confirm
 from streamlog.cli.escaping import printable
+from streamlog.cli.option_groups import OptionGroup
 from streamlog.cli.options import RATE_MAX, Yes, number_option
 from streamlog.cli.output import (
     Output,
@@ -23,7 +24,7 @@ from streamlog.cli.output import (
     table,
     time_text,
 )
-from streamlog.cli.queues.filters import AllOf, AnyOf, Key, NoneOf, filter_of
+from streamlog.cli.queues.filters import FilterOptions
 from streamlog.cli.records.decoding import Decoding, NoDecode
 from streamlog.cli.records.positions import parse_time
 from streamlog.cli.records.printer import json_fields
@@ -32,7 +33,7 @@ from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 from streamlog.model.places import TIMES
 
 if TYPE_CHECKING:
-    from streamlog.client import Admin, DeadLetter
+    from streamlog.client import Admin, DeadLetter, DeadLetterFilter
     from streamlog.client.queues.sqs_dead_letters import SqsDeadLetterQueue
 
 PREVIEW_LETTERS: Final = 10
@@ -49,82 +50,71 @@ Preview = Annotated[
         help="Count the dead letters and show the first few, without changing anything.",
     ),
 ]
-Handler = Callable[..., Awaitable[None]]
 
 
-def _where(
-    *,
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DeadLetterOptions(OptionGroup):
+    """The options that select some of a queue's dead letters."""
+
     ids: Annotated[
         list[str] | None,
         typer.Option(
             "--id", metavar="ID", help="Only the dead letter with this id; may be repeated."
         ),
-    ] = None,
+    ] = None
     error: Annotated[
         str | None,
         typer.Option("--error", metavar="TEXT", help="Only those whose error contains this text."),
-    ] = None,
+    ] = None
     topic: Annotated[
         str | None,
         typer.Option("--topic", "-t", metavar="TOPIC", help="Only those from this topic."),
-    ] = None,
+    ] = None
     since: Annotated[
         str | None,
         typer.Option(metavar="TIME", help=f"Only those dead-lettered since this time: {TIMES}."),
-    ] = None,
+    ] = None
     until: Annotated[
         str | None, typer.Option(metavar="TIME", help="Only those dead-lettered before this time.")
-    ] = None,
-    key: Key = None,
-    all_of: AllOf = None,
-    any_of: AnyOf = None,
-    none_of: NoneOf = None,
-) -> Any:
-    from streamlog.client import DeadLetterFilter
+    ] = None
+    filters: FilterOptions = field(default_factory=FilterOptions)
 
-    for flag, text in (("--error", error), ("--topic", topic), ("--key", key)):
-        if text == "":  # An unset variable in a script must not select everything.
-            raise CommandFailed(f"{flag} is empty; leave it out to select all", EXIT_USAGE)
-    return DeadLetterFilter(
-        ids=ids or None,
-        error=error or "",
-        topic=topic or "",
-        since=None if since is None else parse_time("--since", since),
-        until=None if until is None else parse_time("--until", until),
-        **filter_of(key, all_of, any_of, none_of),
-    )
+    def to_filter(self) -> DeadLetterFilter:
+        """Return the client's filter for these options. Raises CommandFailed."""
+        from streamlog.client import DeadLetterFilter
 
-
-def _filtered(handler: Handler) -> Handler:
-    """Wrap a command so that typer sees the options of `_where` in place of `where`."""
-    own = inspect.signature(handler, eval_str=True, locals={"Admin": None}).parameters
-    options = inspect.signature(_where, eval_str=True).parameters
-
-    @wraps(handler)
-    async def wrapped(**values: Any) -> None:
-        where = _where(**{name: values.pop(name) for name in options})
-        await handler(where=where, **values)
-
-    kept = (each for name, each in own.items() if name != "where")
-    wrapped.__signature__ = inspect.Signature([*kept, *options.values()])  # type: ignore[attr-defined]
-    return wrapped
+        for flag, text in (
+            ("--error", self.error),
+            ("--topic", self.topic),
+            ("--key", self.filters.key),
+        ):
+            if text == "":  # An unset variable in a script must not select everything.
+                raise CommandFailed(f"{flag} is empty; leave it out to select all", EXIT_USAGE)
+        return DeadLetterFilter(
+            ids=self.ids or None,
+            error=self.error or "",
+            topic=self.topic or "",
+            since=None if self.since is None else parse_time("--since", self.since),
+            until=None if self.until is None else parse_time("--until", self.until),
+            **self.filters.as_arguments(),
+        )
 
 
-@_filtered
 async def list_letters(
     admin: Admin,
-    where: Any,
     queue: QueueName,
     limit: Limit = 100,
     output: OutputOption = Output.TABLE,
     no_decode: NoDecode = False,
+    *,
+    selection: DeadLetterOptions,
 ) -> None:
     """List a queue's dead letters, oldest first.
 
     Dead letters that were redriven or purged are left out. The table truncates long texts, but JSON
     output does not.
     """
-    letters = await admin.list_dead_letters(queue, where=where, limit=limit)
+    letters = await admin.list_dead_letters(queue, where=selection.to_filter(), limit=limit)
     decoding = await _decoding(admin, letters, no_decode=no_decode)
     text = _table(letters, decoding) if letters else "no dead letters found"
     say(text, [_content(each, decoding) for each in letters], output)
@@ -143,7 +133,7 @@ async def show(
     no_decode: NoDecode = False,
 ) -> None:
     """Show one dead letter in full."""
-    where = _where(ids=[id_])
+    where = DeadLetterOptions(ids=[id_]).to_filter()
     if not (found := await admin.list_dead_letters(queue, where=where)):
         raise CommandFailed(
             f"{queue} has no dead letter {id_}; 'streamlog queue dlq list {queue}' shows those"
@@ -157,11 +147,9 @@ async def show(
     await _note_sqs(admin, queue, _HISTORY)
 
 
-@_filtered
 async def redrive(
     admin: Admin,
     target: Target,
-    where: Any,
     queue: QueueName,
     limit: Limit = None,
     rate: Annotated[
@@ -178,6 +166,8 @@ async def redrive(
             help="Redrive a queue that has an SQS dead-letter queue, although that repeats messages.",
         ),
     ] = False,
+    *,
+    selection: DeadLetterOptions,
 ) -> None:
     """Return dead letters to the queue's workers.
 
@@ -186,6 +176,7 @@ async def redrive(
 
     For a queue with an SQS dead-letter queue, use a message move task instead.
     """
+    where = selection.to_filter()
     if in_sqs := await _in_sqs(admin, queue):
         if not (allow_duplicates or dry_run):
             raise CommandFailed(
@@ -203,22 +194,23 @@ async def redrive(
     await _resolve("redrive", queue, target, act, first, limit, output, yes=yes, dry_run=dry_run)
 
 
-@_filtered
 async def purge(
     admin: Admin,
     target: Target,
-    where: Any,
     queue: QueueName,
     limit: Limit = None,
     yes: Yes = False,
     dry_run: Preview = False,
     output: OutputOption = Output.TABLE,
+    *,
+    selection: DeadLetterOptions,
 ) -> None:
     """Discard dead letters permanently.
 
     They can no longer be listed or redriven. The dead-letter topic, which other queues may share,
     keeps its records until retention or 'streamlog topic trim' deletes them.
     """
+    where = selection.to_filter()
     await _note_sqs(admin, queue, "This command does not remove them from there. PurgeQueue does.")
     act = partial(admin.purge_dead_letters, queue, where=where)
     first = partial(_preview, admin, queue, where)
@@ -267,7 +259,7 @@ async def _resolve(
     say(f"{done} {counted(count, 'dead letter')} of {queue}", content, output)
 
 
-async def _preview(admin: Admin, queue: str, where: Any, limit: int) -> str:
+async def _preview(admin: Admin, queue: str, where: DeadLetterFilter, limit: int) -> str:
     letters = await admin.list_dead_letters(queue, where=where, limit=limit)
     return _table(letters, await _decoding(admin, letters)) if letters else ""
 

@@ -5,11 +5,13 @@ from __future__ import annotations
 import os
 import re
 import shlex
+from dataclasses import dataclass
 from typing import TYPE_CHECKING, Annotated, Any, Final
 
 import typer
 
 from streamlog.cli.escaping import printable
+from streamlog.cli.option_groups import OptionGroup
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 if TYPE_CHECKING:
@@ -23,33 +25,41 @@ def _conditions(name: str, meaning: str) -> Any:
     return typer.Option(_FLAGS[name], metavar="CONDITION", help=meaning)
 
 
-Key = Annotated[
-    str | None,
-    typer.Option(
-        "--key",
-        metavar="PATTERN",
-        help="Only keys that match this pattern. * matches one word between dots, and # "
-        "matches any number of words.",
-    ),
-]
-AllOf = Annotated[
-    list[str] | None,
-    _conditions(
-        "all_of", f"A header condition that must hold; may be repeated. The forms are {_FORMS}."
-    ),
-]
-AnyOf = Annotated[
-    list[str] | None, _conditions("any_of", "Header conditions of which at least one must hold.")
-]
-NoneOf = Annotated[
-    list[str] | None, _conditions("none_of", "Header conditions of which none may hold.")
-]
+@dataclass(frozen=True, slots=True, kw_only=True)
+class FilterOptions(OptionGroup):
+    """The options that select messages by their key and headers."""
 
+    key: Annotated[
+        str | None,
+        typer.Option(
+            "--key",
+            metavar="PATTERN",
+            help="Only keys that match this pattern. * matches one word between dots, and # "
+            "matches any number of words.",
+        ),
+    ] = None
+    all_of: Annotated[
+        list[str] | None,
+        _conditions(
+            "all_of", f"A header condition that must hold; may be repeated. The forms are {_FORMS}."
+        ),
+    ] = None
+    any_of: Annotated[
+        list[str] | None,
+        _conditions("any_of", "Header conditions of which at least one must hold."),
+    ] = None
+    none_of: Annotated[
+        list[str] | None, _conditions("none_of", "Header conditions of which none may hold.")
+    ] = None
 
-def filter_of(key: str | None, *lists: list[str] | None) -> dict[str, Any]:
-    """Convert the four filter options to arguments of `Binding`. Raises CommandFailed."""
-    pairs = zip(_FLAGS, lists, strict=True)
-    return {"key": key or "", **{name: list(map(_condition, texts or ())) for name, texts in pairs}}
+    def as_arguments(self) -> dict[str, Any]:
+        """Return the keyword arguments for a `Binding` or a `DeadLetterFilter`. Raises CommandFailed."""
+        return {
+            "key": self.key or "",
+            "all_of": list(map(_condition, self.all_of or ())),
+            "any_of": list(map(_condition, self.any_of or ())),
+            "none_of": list(map(_condition, self.none_of or ())),
+        }
 
 
 def filter_text(binding: Binding) -> str:

@@ -17,15 +17,7 @@ from streamlog.cli.output import Output, OutputOption, counted, note, say, table
 from streamlog.cli.records.decoding import Decoding, NoDecode
 from streamlog.cli.records.positions import parse_time
 from streamlog.cli.records.produce import parse_header
-from streamlog.cli.records.schema_options import (
-    KeyMessage,
-    KeySubject,
-    KeyVersion,
-    SchemaChoice,
-    ValueMessage,
-    ValueSubject,
-    ValueVersion,
-)
+from streamlog.cli.records.schema_options import SchemaOptions
 from streamlog.cli.remote import ResultT, client_of, run
 from streamlog.cli.target import Target
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
@@ -79,17 +71,13 @@ def add(
             help="The message id, which makes the command safe to repeat. Default: random.",
         ),
     ] = None,
-    value_subject: ValueSubject = None,
-    value_version: ValueVersion = None,
-    value_message: ValueMessage = None,
-    key_subject: KeySubject = None,
-    key_version: KeyVersion = None,
-    key_message: KeyMessage = None,
+    *,
+    schema_options: SchemaOptions,
     output: OutputOption = Output.TABLE,
 ) -> None:
     """Schedule a record for later, and print its id."""
-    of_key = SchemaChoice("key", key_subject, key_version, key_message)
-    of_value = SchemaChoice("value", value_subject, value_version, value_message)
+    of_key = schema_options.for_key()
+    of_value = schema_options.for_value()
     options = _due(delay, at) | {"headers": [parse_header(text) for text in header or []]}
     id_ = secrets.token_hex(16) if message_id is None else message_id
 

@@ -31,15 +31,7 @@ from streamlog.cli.records.input_options import (
 )
 from streamlog.cli.records.positions import parse_time
 from streamlog.cli.records.report import ProduceReport
-from streamlog.cli.records.schema_options import (
-    KeyMessage,
-    KeySubject,
-    KeyVersion,
-    SchemaChoice,
-    ValueMessage,
-    ValueSubject,
-    ValueVersion,
-)
+from streamlog.cli.records.schema_options import SchemaOptions
 from streamlog.cli.remote import policy, run
 from streamlog.cli.target import Target
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
@@ -190,12 +182,7 @@ def produce(
             meaning="Start at this object of a JSON array, as --from-line does for lines."
         ),
     ] = 1,
-    value_subject: ValueSubject = None,
-    value_version: ValueVersion = None,
-    value_message: ValueMessage = None,
-    key_subject: KeySubject = None,
-    key_version: KeyVersion = None,
-    key_message: KeyMessage = None,
+    schema_options: SchemaOptions,
     target: Target,
 ) -> None:
     r"""Write lines, CSV rows or JSON objects as records.
@@ -215,10 +202,7 @@ def produce(
     stamp_ms = None if timestamp is None else parse_time("--timestamp", timestamp)
     if from_line > 1 and from_object > 1:
         raise CommandFailed("--from-line and --from-object exclude each other", EXIT_USAGE)
-    schemas = (
-        SchemaChoice("key", key_subject, key_version, key_message),
-        SchemaChoice("value", value_subject, value_version, value_message),
-    )
+    schemas = (schema_options.for_key(), schema_options.for_value())
     options = InputOptions(
         template=template,
         key=key,

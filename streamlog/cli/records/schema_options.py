@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 
+from streamlog.cli.option_groups import OptionGroup
 from streamlog.cli.options import number_option
 from streamlog.cli.remote import client_of
 from streamlog.cli.target import Target
@@ -17,40 +18,57 @@ from streamlog.model.subjects import NUMBER_MAX
 if TYPE_CHECKING:
     from streamlog.client import SchemaSerializer
 
-ValueSubject = Annotated[
-    str | None,
-    typer.Option(
-        metavar="SUBJECT",
-        help="Encode each value, which is JSON or a CSV row, with the schema of this subject.",
-    ),
-]
-ValueVersion = Annotated[
-    int | None,
-    number_option(high=NUMBER_MAX, meaning="The version of --value-subject. Default: the latest."),
-]
-ValueMessage = Annotated[
-    str | None,
-    typer.Option(
-        metavar="NAME", help="The Protobuf message of --value-subject. Default: the first one."
-    ),
-]
-KeySubject = Annotated[
-    str | None,
-    typer.Option(
-        metavar="SUBJECT",
-        help="Encode each key, which is JSON or plain text, with the schema of this subject.",
-    ),
-]
-KeyVersion = Annotated[
-    int | None,
-    number_option(high=NUMBER_MAX, meaning="The version of --key-subject. Default: the latest."),
-]
-KeyMessage = Annotated[
-    str | None,
-    typer.Option(
-        metavar="NAME", help="The Protobuf message of --key-subject. Default: the first one."
-    ),
-]
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SchemaOptions(OptionGroup):
+    """The options that choose the registered schemas with which keys and values are encoded."""
+
+    value_subject: Annotated[
+        str | None,
+        typer.Option(
+            metavar="SUBJECT",
+            help="Encode each value, which is JSON or a CSV row, with the schema of this subject.",
+        ),
+    ] = None
+    value_version: Annotated[
+        int | None,
+        number_option(
+            high=NUMBER_MAX, meaning="The version of --value-subject. Default: the latest."
+        ),
+    ] = None
+    value_message: Annotated[
+        str | None,
+        typer.Option(
+            metavar="NAME", help="The Protobuf message of --value-subject. Default: the first one."
+        ),
+    ] = None
+    key_subject: Annotated[
+        str | None,
+        typer.Option(
+            metavar="SUBJECT",
+            help="Encode each key, which is JSON or plain text, with the schema of this subject.",
+        ),
+    ] = None
+    key_version: Annotated[
+        int | None,
+        number_option(
+            high=NUMBER_MAX, meaning="The version of --key-subject. Default: the latest."
+        ),
+    ] = None
+    key_message: Annotated[
+        str | None,
+        typer.Option(
+            metavar="NAME", help="The Protobuf message of --key-subject. Default: the first one."
+        ),
+    ] = None
+
+    def for_key(self) -> SchemaChoice:
+        """Return the schema that was chosen for keys. Raises CommandFailed."""
+        return SchemaChoice("key", self.key_subject, self.key_version, self.key_message)
+
+    def for_value(self) -> SchemaChoice:
+        """Return the schema that was chosen for values. Raises CommandFailed."""
+        return SchemaChoice("value", self.value_subject, self.value_version, self.value_message)
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,17 +11,14 @@ import typer
 from streamlog.cli import security
 from streamlog.cli.http_endpoint import (
     Bind,
-    CaFile,
     CertFile,
+    ClusterWithoutLogin,
     Endpoint,
     KeyFile,
-    ProfileWithoutLogin,
-    Tls,
-    cluster_without_login,
     lacking_extra,
 )
 from streamlog.cli.output import note
-from streamlog.cli.remote import Bootstrap, policy
+from streamlog.cli.remote import policy
 from streamlog.model.command_failure import EXIT_USAGE, CommandFailed
 
 if TYPE_CHECKING:
@@ -42,10 +39,8 @@ def serve(
     ] = False,
     https_cert_file: CertFile = None,
     https_key_file: KeyFile = None,
-    bootstrap: Bootstrap = None,
-    profile: ProfileWithoutLogin = None,
-    ca_file: CaFile = None,
-    tls: Tls = None,
+    *,
+    cluster: ClusterWithoutLogin,
 ) -> None:
     """Serve the registry's REST API until Ctrl-C.
 
@@ -58,7 +53,7 @@ def serve(
     if lacking := lacking_extra(EXTRA):
         raise CommandFailed(lacking)
     endpoint = Endpoint.of(bind, https_cert_file, https_key_file)
-    addresses, trust = cluster_without_login(bootstrap, profile, ca_file, tls)
+    addresses, trust = cluster.addresses_and_trust()
     if endpoint.is_exposed and not endpoint.https:
         note(
             "passwords and schemas cross the network in clear text; give --https-cert-file,"

@@ -10,6 +10,7 @@ from unittest.mock import AsyncMock
 import pytest
 
 from streamlog.cli import profiles
+from streamlog.cli.access.acl_options import ResourceOptions
 from streamlog.cli.access.check import check
 from streamlog.cli.security import merged
 from streamlog.cli.target import resolve_target
@@ -82,4 +83,4 @@ def test_access_check_names_its_own_login_option(reason: str) -> None:
     admin = AsyncMock()
     admin.check_access.side_effect = ClientError("refused", reason=reason)
     with pytest.raises(CommandFailed, match="--login NAME"):
-        asyncio.run(check(admin, "alice", ["orders"]))
+        asyncio.run(check(admin, "alice", options=ResourceOptions(topics=["orders"])))

@@ -1,0 +1,87 @@
+"""Lets several commands share a series of options, which each command receives as one object.
+
+Typer builds a command from its function's parameters, so shared options would otherwise be repeated
+in every signature and passed on one by one.
+
+    @dataclass(frozen=True, slots=True, kw_only=True)
+    class PageOptions(OptionGroup):
+        limit: Annotated[int, typer.Option(help="List at most this many.")] = 100
+
+    def list_things(*, page: PageOptions, output: OutputOption = Output.TABLE) -> None: ...
+
+The help lists a group's options where its parameter stands in the signature.
+"""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable, Iterable, Iterator
+from dataclasses import MISSING, dataclass, fields
+from typing import Any, TypeGuard, get_type_hints
+
+
+@dataclass(frozen=True, slots=True)
+class OptionGroup:
+    """The base class of dataclasses whose fields are typer's options, arguments or further groups."""
+
+
+def expand_option_groups(handler: Callable[..., Any]) -> Callable[..., Any]:
+    """Wrap a command so that typer sees the fields of each `OptionGroup` in place of its parameter.
+
+    A group's annotation must be the plain name of its class. A command without groups is returned
+    unchanged.
+    """
+    # Looking the names up is much faster than evaluating the annotations of every loaded command.
+    annotations = handler.__annotations__.values()
+    if not any(_is_group(handler.__globals__.get(each, each)) for each in annotations):
+        return handler
+    parameters = inspect.signature(handler, eval_str=True, locals={"Admin": None}).parameters
+    groups = {name: p.annotation for name, p in parameters.items() if _is_group(p.annotation)}
+
+    def wrapped(**values: Any) -> Any:
+        for name, group in groups.items():
+            values[name] = _pop_group(group, values)
+        return handler(**values)
+
+    wrapped.__doc__ = handler.__doc__
+    flat_parameters = list(_flatten(parameters.values()))
+    wrapped.__signature__ = inspect.Signature(flat_parameters)  # type: ignore[attr-defined]
+    return wrapped
+
+
+def _is_group(annotation: object) -> TypeGuard[type[OptionGroup]]:
+    return isinstance(annotation, type) and issubclass(annotation, OptionGroup)
+
+
+def _field_parameters(group: type[OptionGroup]) -> list[inspect.Parameter]:
+    """Return one parameter for each field of the group, with its annotation and default."""
+    annotations = get_type_hints(group, include_extras=True)
+    return [
+        inspect.Parameter(
+            field.name,
+            inspect.Parameter.KEYWORD_ONLY,
+            default=inspect.Parameter.empty if field.default is MISSING else field.default,
+            annotation=annotations[field.name],
+        )
+        for field in fields(group)
+    ]
+
+
+def _flatten(parameters: Iterable[inspect.Parameter]) -> Iterator[inspect.Parameter]:
+    """Yield the parameters in order, with each group replaced by its fields."""
+    for parameter in parameters:
+        if _is_group(parameter.annotation):
+            yield from _flatten(_field_parameters(parameter.annotation))
+        else:
+            yield parameter.replace(kind=inspect.Parameter.KEYWORD_ONLY)
+
+
+def _pop_group(group: type[OptionGroup], values: dict[str, Any]) -> OptionGroup:
+    """Remove the values of a group's fields from `values`, and return them as an instance."""
+    arguments: dict[str, Any] = {}
+    for field in _field_parameters(group):
+        if _is_group(field.annotation):
+            arguments[field.name] = _pop_group(field.annotation, values)
+        else:
+            arguments[field.name] = values.pop(field.name)
+    return group(**arguments)

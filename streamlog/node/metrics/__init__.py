@@ -1,6 +1,6 @@
 """Defines and collects a node's metrics.
 
-- `catalog` defines every metric with its name, kind, labels, meaning and advice.
+- `catalog` loads every metric's name, kind, labels, meaning and advice from `catalog.toml`.
 - `counters` holds the counters that the node passes to its parts.
 - `measured_disk` times the disk's durable operations.
 - `survey` collects the state of the node's replicas.

@@ -43,7 +43,6 @@ from streamlog.model.settings.node import NodeConfig
 from streamlog.model.settings.security import missing_to_be_secured
 from streamlog.node.connection_watch import ConnectionWatch
 from streamlog.node.node import Node, build_node
-from streamlog.node.operations import Operations, is_ready
 from streamlog.storage.identity import IdentityRefused
 
 if TYPE_CHECKING:
@@ -214,6 +213,8 @@ async def _operations(
     if address is None:
         yield
         return
+    from streamlog.node.operations import Operations  # It parses the catalog of metrics.
+
     operations = Operations(node, clock, _process_metrics)
     try:
         server = OperationsServer(
@@ -313,6 +314,8 @@ async def _end_of(node: Node, disk: RealDisk) -> Exception:
 async def _tell_when_ready(node: Node) -> None:
     """Notify the service manager once the node is ready, so that dependent services can start."""
     if supervisor_listens():
+        from streamlog.node.operations import is_ready
+
         while not await is_ready(node):
             await asyncio.sleep(READY_LOOK_S)
         tell_supervisor("READY=1")

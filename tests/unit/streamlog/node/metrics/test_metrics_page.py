@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import ast
 import re
+import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 
 from contract.pages.metrics import render
-from streamlog.node.metrics.catalog import METRICS, SECTIONS, Kind, MetricInfo
+from streamlog.node.metrics.catalog import METRICS, QUEUES_SHOWN, SECTIONS, Kind, MetricInfo
+from tests.architecture import test_shown_texts, test_standard_terms
 
 ROOT = Path(__file__).parents[5]
 PAGE = ROOT / "docs" / "reference" / "metrics.md"
@@ -46,7 +49,26 @@ def test_a_metric_is_named_and_explained(metric: MetricInfo) -> None:
         assert text.endswith(".")
         assert "|" not in text
         assert "\n" not in text
+        # The tests that own these rules read only Python files.
+        assert not test_shown_texts.PAGE.search(text)
+        assert not test_standard_terms.HOME_MADE.search(text)
     assert not set(metric.labels) & UNBOUNDED
+
+
+def test_the_texts_give_the_real_limit_on_queues() -> None:
+    """The data file cannot refer to the constant."""
+    metric = METRICS["streamlog_queues"]
+    assert re.findall(r"\d+", f"{metric.meaning} {metric.advice}") == [str(QUEUES_SHOWN)] * 2
+
+
+def test_loading_the_commands_and_the_node_does_not_parse_the_catalog() -> None:
+    """Only a node that serves its metrics needs it."""
+    program = (
+        "import sys, streamlog.cli.main, streamlog.node.process.life_cycle;"
+        " streamlog.cli.main.build(); print(*sys.modules)"
+    )
+    loaded = subprocess.check_output([sys.executable, "-c", program], text=True, timeout=120)
+    assert "streamlog.node.metrics.catalog" not in loaded.split()
 
 
 def test_what_is_referred_to_exists() -> None:

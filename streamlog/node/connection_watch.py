@@ -56,7 +56,8 @@ class ConnectionWatch:
         """
         limit = self._counters.connections_max
         self._counters.connections = connections
-        if busiest[0] * limit > connections * busiest[1]:
+        listener_connections, listener_limit = busiest
+        if listener_connections * limit > connections * listener_limit:
             connections, limit = busiest
         if connections < CALM * limit:
             self._is_high = False

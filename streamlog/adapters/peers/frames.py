@@ -36,6 +36,7 @@ from __future__ import annotations
 import struct
 from collections.abc import Iterator
 from enum import IntEnum
+from typing import NamedTuple
 
 from replication.ports import CallFailed, StatusCode
 
@@ -74,6 +75,14 @@ class MessageTooLarge(MalformedStream):
         super().__init__(f"a message of {length} bytes is larger than max ({limit} bytes)")
 
 
+class ClientPreface(NamedTuple):
+    """The decoded bytes that a client sends first."""
+
+    listener_id: int
+    method: str
+    size_bytes: int
+
+
 def client_preface(listener_id: int, method: str) -> bytes:
     """Return the bytes that a client sends first. `method` has 1 to 255 ASCII characters."""
     name = method.encode("ascii")
@@ -82,8 +91,8 @@ def client_preface(listener_id: int, method: str) -> bytes:
     return SERVER_PREFACE + _LISTENER.pack(listener_id) + bytes([len(name)]) + name
 
 
-def read_client_preface(data: bytes) -> tuple[int, str, int] | None:
-    """Return the listener id, the method and the preface's size, or None if it is incomplete.
+def read_client_preface(data: bytes) -> ClientPreface | None:
+    """Return the preface at the start of `data`, or None if it is incomplete.
 
     Raises MalformedStream.
     """
@@ -98,7 +107,7 @@ def read_client_preface(data: bytes) -> tuple[int, str, int] | None:
         raise MalformedStream(f"method {name!r} is not 1 to {METHOD_BYTES_MAX} ASCII characters")
     if len(name) < length:
         return None
-    return listener_id, name.decode("ascii"), start + 1 + length
+    return ClientPreface(listener_id, name.decode("ascii"), start + 1 + length)
 
 
 def read_server_preface(data: bytes) -> int | None:

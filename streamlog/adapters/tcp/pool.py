@@ -7,7 +7,7 @@ listeners draw on one pool, because typically one of them has nearly all the cli
 from __future__ import annotations
 
 import asyncio
-from typing import Final
+from typing import Final, NamedTuple
 
 from streamlog.adapters.tcp.streams import SocketStream
 from streamlog.model.settings.address import GRPC, MQTT
@@ -31,6 +31,13 @@ TLS_STARTS_PER_TURN: Final = 4
 """The most handshakes that begin in one turn of the event loop, which Raft needs too."""
 LARGE_BEFORE_LOGIN_MAX: Final = 1_000
 """The most connections that have sent more than `streams.SMALL_BYTES` and have not logged in."""
+
+
+class ListenerUsage(NamedTuple):
+    """How many connections one listener has, and how many it may have now."""
+
+    connections: int
+    limit: int
 
 
 class ConnectionPool:
@@ -58,11 +65,11 @@ class ConnectionPool:
         """Return whether the listener may have one more connection."""
         return self.open[listener] < self._limit_of(listener)
 
-    def fullest(self) -> tuple[int, int]:
-        """Return the connections of the busiest listener, and how many it may have now."""
+    def fullest(self) -> ListenerUsage:
+        """Return the usage of the listener that has the most connections."""
         if (name := max(self.open, key=self.open.__getitem__, default=None)) is None:
-            return 0, 1
-        return self.open[name], max(1, self._limit_of(name))
+            return ListenerUsage(connections=0, limit=1)
+        return ListenerUsage(self.open[name], max(1, self._limit_of(name)))
 
     def _limit_of(self, listener: str) -> int:
         others = (

@@ -244,12 +244,12 @@ def _sample_tiers(samples: Samples, parts: NodeParts, survey: Survey) -> None:
     for topic_id, replicas in survey.tiers_by_topic.items():
         if (topic := parts.cluster.view.topic_by_id(topic_id)) is None:
             continue
-        led = [tier for tier, leads in replicas if leads]
+        led = [each.status for each in replicas if each.is_leader]
         for name, value in (
             ("streamlog_tier_remote_bytes", sum(each.remote_bytes for each in led)),
             ("streamlog_tier_due_bytes", sum(each.due_bytes for each in led)),
             ("streamlog_tier_due_seconds", max((each.due_ms for each in led), default=0) / 1_000),
-            ("streamlog_tier_failing_replicas", sum(bool(each.failure) for each, _ in replicas)),
+            ("streamlog_tier_failing_replicas", sum(bool(r.status.failure) for r in replicas)),
         ):
             samples.number(name, value, topic.name)
 

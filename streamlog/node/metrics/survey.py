@@ -14,7 +14,7 @@ import asyncio
 import heapq
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, NamedTuple
 
 from replication.multiraft.group import Group
 from replication.multiraft.host import MultiRaft
@@ -43,6 +43,13 @@ class Use:
     replicas: int = 0
     size_bytes: int = 0
     segments: int = 0
+
+
+class ReplicaTierStatus(NamedTuple):
+    """The state of one replica of a tiered partition."""
+
+    status: TierStatus
+    is_leader: bool
 
 
 @dataclass(slots=True)
@@ -81,8 +88,8 @@ class Survey:
     metadata_use: Use = field(default_factory=Use)
     cleaning_by_topic: dict[int, list[CleaningStatus]] = field(default_factory=dict)
     """The cleaner's status for each replica, by topic id, for the topics that are cleaned."""
-    tiers_by_topic: dict[int, list[tuple[TierStatus, bool]]] = field(default_factory=dict)
-    """The tier status of each tiered replica and whether that replica leads, by topic id."""
+    tiers_by_topic: dict[int, list[ReplicaTierStatus]] = field(default_factory=dict)
+    """The replicas of tiered partitions, by topic id."""
     transactions_by_topic: dict[int, list[TransactionStatus]] = field(default_factory=dict)
     """The transaction status of each partition led here that has had transactions, by topic id."""
 
@@ -116,7 +123,7 @@ async def take_survey(
             survey.cleaning_by_topic.setdefault(group.creation.topic_id, []).append(cleaning)
         if (tier := tier_of(group)) is not None:
             tiers = survey.tiers_by_topic.setdefault(group.creation.topic_id, [])
-            tiers.append((tier, group.role is Role.LEADER))
+            tiers.append(ReplicaTierStatus(tier, is_leader=group.role is Role.LEADER))
         if group.role is Role.LEADER and (status := transaction_status(group, wall_ms)):
             survey.transactions_by_topic.setdefault(group.creation.topic_id, []).append(status)
         if group_id not in lost:

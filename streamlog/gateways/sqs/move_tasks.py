@@ -136,7 +136,7 @@ class _Move:
 
     async def _move_old(self, found: list[Received]) -> int:
         """Move the messages from before the task's start, release all others, and count the former."""
-        old = [each for each in found if each[0].record.offset < self._end_offset]
+        old = [(each, decoded) for each, decoded in found if each.record.offset < self._end_offset]
         left = [each for each, _ in found if each.record.offset >= self._end_offset]
         try:
             await self._move(old)
@@ -152,7 +152,8 @@ class _Move:
             part = list(together)
             if (queue := await self._store.find(SQS, name, cached=True)) is None:
                 error = "QueueDoesNotExist" if name else "CouldNotDetermineMessageSource"
-                raise AwsError(error, f"Message {part[0][1].id} has no queue to go to.")
+                _, first = part[0]
+                raise AwsError(error, f"Message {first.id} has no queue to go to.")
             copies = [(_copy(queue, each), None) for each in part]
             # A FIFO message must not be stored if the one before it has failed.
             for step in ([each] for each in copies) if queue.is_fifo else [copies]:
@@ -166,7 +167,8 @@ class _Move:
         The origin must be a real source queue, because any writer to the topic could forge that
         header.
         """
-        origin = received[1].source.removeprefix(f"{SQS}.")
+        _, decoded = received
+        origin = decoded.source.removeprefix(f"{SQS}.")
         given = name_in_arn(SQS, self._task["DestinationArn"])
         return given or (origin if origin in self._origins else "")
 
@@ -177,10 +179,11 @@ def _copy(to: Resource, received: Received) -> Message:
     For a FIFO queue, its deduplication id differs from the original's, but is the same on every
     retry.
     """
-    (_, record, _, _), (message, id_, *_) = received
+    delivery, decoded = received
+    record, message = delivery.record, decoded.message
     system = {key: message.system.get(key, "") for key in ("SenderId", "AWSTraceHeader")}
     if to.is_fifo:
-        system["MessageDeduplicationId"] = derived_id(id_, record.topic, record.offset)
+        system["MessageDeduplicationId"] = derived_id(decoded.id, record.topic, record.offset)
     return replace(message, system=system)
 
 

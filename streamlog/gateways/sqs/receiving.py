@@ -46,6 +46,7 @@ INSPECTION_LEASE_MS: Final = 10_000
 """The lease on the messages of a delayed FIFO queue while the gateway checks whether they are due."""
 
 Received = tuple[Delivery, Stored]
+"""A leased record with its receipt, and the message that was decoded from that record."""
 
 
 async def receive(

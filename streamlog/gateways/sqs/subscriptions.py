@@ -180,7 +180,8 @@ async def _named(call: Call) -> tuple[Resource, Subscription]:
 
 async def _unsubscribe(call: Call) -> Result:
     if found := await _find(call):
-        await call.store.alter(found[0], dict.fromkeys(found[1].labels(found[0])))
+        topic, subscription = found
+        await call.store.alter(topic, dict.fromkeys(subscription.labels(topic)))
     return {}
 
 

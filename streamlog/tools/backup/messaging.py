@@ -100,7 +100,7 @@ class SavedCatalog:
     def _of_topics(self, restored: Collection[str]) -> list[Entry]:
         """Choose the queues of the restored topics, their bindings, and the entries that both need."""
         queues = [each for each in self._queues.values() if _topic_of(each) in restored]
-        names = {each[:2] for each in queues}
+        names = {(each.vhost, each.name) for each in queues}
         fed = {
             (each.vhost, each.forward_to)
             for each in queues
@@ -113,7 +113,7 @@ class SavedCatalog:
             and (
                 (each.kind == QUEUE and (each.vhost, each.destination) in names)
                 or (each.kind == TOPIC and each.destination in restored)
-                or each[:2] in fed
+                or (each.vhost, each.source) in fed
             )
         ]
         keys = set(map(key_of, _with_parents([*queues, *bindings])))

@@ -217,14 +217,14 @@ class Restorer:
         what = f"records of partition {number} of topic {saved.name}"
         request = partial(pb.RestoreFramesRequest, topic_id=topic.topic_id, partition=number)
 
-        async def send(asked: pb.RestoreFramesRequest) -> int:
-            return (await self._calls.at_leader(topic.name, asked, pb.RestoreFramesResponse)).end
+        async def send(message: pb.RestoreFramesRequest) -> int:
+            return (await self._calls.at_leader(topic.name, message, pb.RestoreFramesResponse)).end
 
         async def append(frames: Iterable[bytes]) -> None:
             for some in _requests(frames, FRAMES_MAX):
-                if (reached := await send(request(frames=b"".join(some)))) != read_place(
-                    some[-1], 0
-                )[2]:
+                reached = await send(request(frames=b"".join(some)))
+                _, _, expected_end = read_place(some[-1], 0)
+                if reached != expected_end:
                     where = f"partition {number} of topic {topic.name}"
                     raise CommandFailed(
                         f"{where} unexpectedly ends at offset {reached}; is another restore running?"
@@ -255,7 +255,9 @@ class Restorer:
 def _each_frame(frames: bytes) -> Iterator[bytes]:
     at = 0
     while at < len(frames):
-        yield frames[at : (at := at + read_place(frames, at)[0])]
+        size_bytes, _, _ = read_place(frames, at)
+        yield frames[at : at + size_bytes]
+        at += size_bytes
 
 
 def _requests(items: Iterable[bytes], count_max: int) -> Iterator[list[bytes]]:

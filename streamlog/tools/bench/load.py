@@ -10,7 +10,7 @@ import math
 import os
 from dataclasses import dataclass
 from functools import partial
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 from streamlog.model.command_failure import CommandFailed
 from streamlog.model.text import counted
@@ -110,13 +110,21 @@ async def produce_load(
         )
 
 
+class ArrivalTimes(NamedTuple):
+    """The seconds from the start of a run until its first and its last records arrived."""
+
+    first_s: float | None
+    """None if no record arrived."""
+    last_s: float
+
+
 async def consume_load(
     consumer: Consumer, topic: str, progress: Meter, limits: Limits, *, follow: bool
-) -> tuple[float | None, float]:
+) -> ArrivalTimes:
     """Read all partitions from their start until a limit or, without `follow`, until their current
     end.
 
-    Return the seconds until the first and until the last records arrived. Raises ClientError.
+    Raises ClientError.
     """
     loop = asyncio.get_running_loop()
     pairs = [(topic, number) for number in await consumer.partitions_for(topic)]
@@ -140,4 +148,4 @@ async def consume_load(
         if polled:
             last_s = loop.time() - began_s
             first_s = last_s if first_s is None else first_s
-    return first_s, last_s
+    return ArrivalTimes(first_s, last_s)

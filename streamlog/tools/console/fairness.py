@@ -62,7 +62,7 @@ class Turns:
         async with AsyncExitStack() as lines:
             for key, limit, whose in (
                 (caller, self._browser, "your browser has"),
-                (caller[:1], self._account, "your user or address has"),
+                ((caller.account,), self._account, "your user or address has"),
                 ((), self._everybody, "the console has"),
             ):
                 if limit is not None:

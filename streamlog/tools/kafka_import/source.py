@@ -60,6 +60,15 @@ class SourceTopic(NamedTuple):
     partitions: int
 
 
+class SourceSettings(NamedTuple):
+    """The settings of a topic of the source, by Kafka's names."""
+
+    values: dict[str, str]
+    """All settings that are in effect."""
+    changed: set[str]
+    """The names of the settings that are not Kafka's defaults."""
+
+
 @dataclass(slots=True)
 class Fetched:
     """The result of a poll for one partition."""
@@ -148,14 +157,14 @@ class Source:
                     + (f"; did you mean {near}?" if near else "")
                 )
 
-    async def settings(self, name: str) -> tuple[dict[str, str], set[str]]:
+    async def settings(self, name: str) -> SourceSettings:
         """Return all settings in effect for a topic, and the names of those that are not defaults."""
         resources = [kafka_admin.ConfigResource("topic", name)]
         (response,) = await self._ask(
             f"the settings of {name!r}", self._admin.describe_configs, resources
         )
         values = {key: entry.value for key, entry in response.items() if entry.value is not None}
-        return values, {key for key in values if not response[key].is_default}
+        return SourceSettings(values, {key for key in values if not response[key].is_default})
 
     async def starts(self, pairs: Collection[TopicPartition]) -> Offsets:
         """Return the start offsets of the partitions."""

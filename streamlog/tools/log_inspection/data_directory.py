@@ -12,7 +12,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 from replication.errors import LogCorrupt, StorageFailed
 from replication.types import METADATA_GROUP
@@ -247,9 +247,17 @@ class DataDirectory:
                     self._findings += await log.check()
 
 
+class RecoveryOutcome(NamedTuple):
+    """The result of running a node's recovery in memory."""
+
+    recovered: Recovered | None
+    refusal: str
+    """Why the node would not start, if `recovered` is None."""
+
+
 async def recover_in_memory(
     root: Path, node: NodeIdentity, on_read: Callable[[int], None]
-) -> tuple[Recovered | None, str]:
+) -> RecoveryOutcome:
     """Return what the node will recover at its next start, or the reason why it will not start."""
     disk = OverlayDisk(root, on_read)
     resources = SegmentResources.create(disk, RealClock())
@@ -258,13 +266,13 @@ async def recover_in_memory(
     try:
         recovered = await Recovery(disk, node.directory_id, logs).run()
     except StorageFailed as error:
-        return None, error.cause
+        return RecoveryOutcome(None, error.cause)
     except OSError as error:
-        return None, f"{error.filename}: {error.strerror}"
+        return RecoveryOutcome(None, f"{error.filename}: {error.strerror}")
     for group in recovered.groups:
         if group.segments is not None:
             await group.segments.close()
-    return recovered, ""
+    return RecoveryOutcome(recovered, "")
 
 
 def known_history(group: RecoveredGroup) -> KnownHistory | None:

@@ -8,18 +8,15 @@ from __future__ import annotations
 import json
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import asdict
 from typing import Any, Final
 
 from streamlog.client import Admin, AuthenticationFailed, ClientError, PermissionDenied
 from streamlog.model.access.entries import USER, AccessEntry, Acl, User
 from streamlog.model.errors import Reason
-from streamlog.model.messaging.arguments import arguments_text, queue_options
-from streamlog.tools.concurrency import for_each
+from streamlog.tools.declarations import apply_in_stages, find_mismatches, options_of
 from streamlog.tools.rabbitmq_import.permissions import NO_LOGIN, ROUTING_KEYS
 from streamlog.tools.rabbitmq_import.plan import Plan, Step
 
-AT_ONCE: Final = 8
 ENTRIES_AT_ONCE: Final = 1_000
 _SAME_USER: Final = (
     "These users already exist, and the imported ACLs are added to theirs. They keep their passwords."
@@ -49,9 +46,11 @@ async def compare(admin: Admin, plan: Plan) -> None:
         vhosts = {each.name for each in await admin.list_virtual_hosts()}
     listed = {
         "virtual host": [{"name": name} for name in vhosts],
-        "exchange": [asdict(each) | {"exchange_type": each.type} for each in exchanges],
-        "queue": [asdict(each) for each in await admin.list_messaging_queues()],
-        "binding": [asdict(e) for e in await admin.list_bindings() if e.source_kind == "exchange"],
+        "exchange": [options_of(each) for each in exchanges],
+        "queue": [options_of(each) for each in await admin.list_messaging_queues()],
+        "binding": [
+            options_of(e) for e in await admin.list_bindings() if e.source_kind == "exchange"
+        ],
     }
     existing = {_identity(kind, each): each for kind, found in listed.items() for each in found}
     for step in plan.steps:
@@ -64,7 +63,10 @@ async def compare(admin: Admin, plan: Plan) -> None:
 
 
 def _spare_importer(plan: Plan, principal: str) -> None:
-    """Leave out all the importing user's ACLs if one is a denial. The others would grant too much."""
+    """Leave out all ACLs of the importing user if one of them is a denial.
+
+    Without the denial, the other ACLs would grant too much.
+    """
     own = {
         e: e.entry
         for e in plan.steps
@@ -79,6 +81,7 @@ def _spare_importer(plan: Plan, principal: str) -> None:
 
 
 def _compare_access(plan: Plan, entries: Sequence[AccessEntry]) -> None:
+    """Mark the users and ACLs that exist already, and warn about changes to existing users."""
     keys = {each.key for each in entries}
     users = {USER + each.name: each.name for each in entries if isinstance(each, User)}
     plan.retract(NO_LOGIN, [f"user {name!r}" for name in users.values()])
@@ -96,18 +99,10 @@ def _identity(kind: str, fields: Mapping[str, Any]) -> str:
 
 
 def _conflict(step: Step, known: Mapping[str, Any]) -> str:
-    def terms(fields: Mapping[str, Any]) -> dict[str, object]:
-        flags = {name: fields[name] for name in step.options}
-        arguments = flags.pop("arguments", {})
-        if step.kind == "queue":
-            return flags | queue_options(arguments_text(arguments)).by_argument()
-        return flags | {n: arguments.get(n) for n in ("alternate-exchange", "x-delayed-type")}
-
-    wanted = terms(step.options)
+    """Return how an existing definition differs from the step's, or "" if they are equivalent."""
     differences = [
-        f"{name}={json.dumps(value)} instead of {json.dumps(wanted[name])}"
-        for name, value in terms(known).items()
-        if value != wanted[name]
+        f"{name}={json.dumps(existing)} instead of {json.dumps(wanted)}"
+        for name, existing, wanted in find_mismatches(step.kind, known, step.options)
     ]
     return f"it exists with {', '.join(differences)}" if differences else ""
 
@@ -121,9 +116,8 @@ async def carry_out(admin: Admin, plan: Plan) -> None:
         "binding": admin.declare_binding,
     }
     new = [step for step in plan.steps if step.state == "new"]
-    for kind in methods:
-        steps = [step for step in new if step.kind == kind]
-        await for_each(steps, lambda e: _attempt([e], methods[e.kind](**e.options)), AT_ONCE)
+    stages = [[step for step in new if step.kind == kind] for kind in methods]
+    await apply_in_stages(stages, lambda step: _attempt([step], methods[step.kind](**step.options)))
     access = [step for step in new if step.entry]
     for first in range(0, len(access), ENTRIES_AT_ONCE):
         batch = access[first : first + ENTRIES_AT_ONCE]
@@ -134,6 +128,7 @@ async def carry_out(admin: Admin, plan: Plan) -> None:
 
 
 async def _attempt(steps: Sequence[Step], call: Awaitable[object]) -> None:
+    """Await the call for some steps, and record its outcome. Raises errors that affect all steps."""
     try:
         await call
     except ClientError as error:

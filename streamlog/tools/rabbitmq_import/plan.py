@@ -14,7 +14,7 @@ KINDS: Final = ("virtual host", "exchange", "queue", "binding", "user", "ACL")
 
 @dataclass(slots=True, eq=False)
 class Step:
-    """One thing to create. It has either the keyword `options` of an admin's method, or an `entry`."""
+    """One definition to create. It has either the `options` of an admin method, or an access `entry`."""
 
     kind: str
     label: str
@@ -30,7 +30,7 @@ class Plan:
 
     steps: list[Step] = field(default_factory=list)
     remarks: dict[str, dict[str, None]] = field(default_factory=dict)
-    """The things that need the operator's attention, by the explanation that they share."""
+    """The subjects that need the operator's attention, grouped by their explanation."""
     has_policies: bool = False
     """Whether a policy sets something that an argument could set instead."""
 

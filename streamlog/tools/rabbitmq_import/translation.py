@@ -16,6 +16,7 @@ from streamlog.model.messaging.arguments import (
 )
 from streamlog.model.messaging.entries import EXCHANGE, QUEUE
 from streamlog.model.settings.queue import PRIORITIES
+from streamlog.tools.declarations import EXCHANGE_ARGUMENTS
 from streamlog.tools.rabbitmq_import.definitions import SECTIONS, Definitions, Item
 from streamlog.tools.rabbitmq_import.permissions import add_access
 from streamlog.tools.rabbitmq_import.plan import Plan, Step, label_of
@@ -79,7 +80,7 @@ def _add_declaration(plan: Plan, policies: Policies, kind: str, item: Item) -> b
         if kind == EXCHANGE:
             exchange_options(item["type"], text)
             options |= {"exchange_type": item["type"], "internal": item["internal"]}
-            known = ["alternate-exchange", "x-delayed-type"]
+            known = list(EXCHANGE_ARGUMENTS)
         else:
             check_new_queue(text, is_transient=False)
             known = list((meaning := queue_options(text)).by_argument())

@@ -17,13 +17,12 @@ from streamlog.model.access.entries import USER
 from streamlog.model.access.policy import Policy
 from streamlog.model.access.rules import MESSAGING_RIGHTS
 from streamlog.model.command_failure import CommandFailed
-from streamlog.model.messaging.arguments import arguments_text, queue_options
+from streamlog.model.messaging.arguments import arguments_text
 from streamlog.model.messaging.entities import is_dead_letter_queue, topic_of
 from streamlog.model.messaging.names import DEFAULT_VHOST, exchange_resource, stored_name
-from streamlog.tools.concurrency import for_each
+from streamlog.tools.declarations import apply_in_stages, find_mismatches, options_of
 from streamlog.tools.servicebus.config import Config, refusal_text
 
-AT_ONCE: Final = 8
 _DEAD_LETTERS: Final = "dead-letter queue"
 _ORDER: Final = (_DEAD_LETTERS, "queue", "topic", "subscription", "rule")
 _SETTINGS: Final = {
@@ -40,7 +39,7 @@ _UNCHANGEABLE: Final = (
 
 
 class Change(NamedTuple):
-    """Something to "create", or a rule to "remove". A rule's `entity` is its subscription."""
+    """An entity or rule to "create", or a rule to "remove". A rule's `entity` is its subscription."""
 
     verb: str
     kind: str
@@ -50,7 +49,7 @@ class Change(NamedTuple):
 
     @property
     def label(self) -> str:
-        """The thing in words."""
+        """The entity or the rule as the command's output names it."""
         if self.rule is None:
             return f"{self.kind} {self.entity!r}"
         return f"{'old ' * (self.verb == 'remove')}rule {self.rule!r} of {self.entity!r}"
@@ -90,10 +89,8 @@ async def changes_for(admin: Admin, config: Config) -> list[Change]:
 
 async def carry_out(admin: Admin, changes: Sequence[Change]) -> None:
     """Make the changes that `changes_for` has returned. Raises ClientError."""
-    for _, stage in groupby(changes, _stage):
-        await for_each(
-            [partial(_make, admin, each) for each in stage], lambda make: make(), AT_ONCE
-        )
+    stages = [list(stage) for _, stage in groupby(changes, _stage)]
+    await apply_in_stages(stages, partial(_make, admin))
 
 
 def _stage(change: Change) -> tuple[bool, int]:
@@ -130,7 +127,7 @@ async def _rule_changes(admin: Admin, config: Config) -> list[Change]:
 
 
 async def _missing_permissions(admin: Admin, changes: list[Change]) -> list[str]:
-    """Find the refusals in advance, if the user may read the ACLs."""
+    """Return a sentence for each ACL that the user lacks, if the user may read the ACLs."""
     if not (me := await admin.who_am_i()).principal.startswith(USER):
         return []
     try:
@@ -148,7 +145,10 @@ async def _missing_permissions(admin: Admin, changes: list[Change]) -> list[str]
 
 
 def _uses(change: Change) -> list[tuple[str, str]]:
-    """Return what a change needs. A queue moves its dead letters with its creator's permissions."""
+    """Return the actions that a change needs permission for, each with its queue or exchange.
+
+    A queue moves its dead letters with its creator's permissions.
+    """
     name = change.entity
     if change.kind == "rule":
         return [("take from an exchange", topic_of(name) or ""), ("send to a queue", name)]
@@ -161,14 +161,10 @@ def _uses(change: Change) -> list[tuple[str, str]]:
 def _differences(queue: MessagingQueue, arguments: Mapping[str, Any]) -> Iterator[str]:
     if queue.auto_delete or queue.exclusive_to:
         yield "it exists as a temporary queue"
-    has, wanted = (
-        queue_options(arguments_text(dict(each))).by_argument()
-        for each in (queue.arguments, arguments)
-    )
-    for name in has:
-        if has[name] != wanted[name]:
-            old, new = _shown(name, has[name]), _shown(name, wanted[name])
-            yield f"{_SETTINGS.get(name, name)} is {old} in the cluster, but {new} in the file"
+    options = {"arguments": arguments}
+    for name, existing, wanted in find_mismatches("queue", options_of(queue), options):
+        old, new = _shown(name, existing), _shown(name, wanted)
+        yield f"{_SETTINGS.get(name, name)} is {old} in the cluster, but {new} in the file"
 
 
 def _shown(name: str, value: Any) -> str:

@@ -1,0 +1,76 @@
+"""Compares declarations of the messaging core with a cluster, and applies them in stages.
+
+A declaration is a kind ("virtual host", "exchange", "queue" or "binding") and its *options*, which
+are the keyword arguments of the `Admin` method that creates it. `rabbitmq_import` and `servicebus`
+both use this module. Each of them words a mismatch and handles a refusal in its own way.
+
+`cluster_file` does not use it, because it manages native topics and queues, which can be altered.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable, Mapping
+from dataclasses import asdict
+from functools import partial
+from typing import Any, Final, NamedTuple, TypeVar
+
+from streamlog.client import Exchange, MessagingBinding, MessagingQueue
+from streamlog.model.messaging.arguments import arguments_text, queue_options
+from streamlog.tools.concurrency import for_each
+
+CALLS_AT_ONCE: Final = 8
+EXCHANGE_ARGUMENTS: Final = ("alternate-exchange", "x-delayed-type")
+"""The arguments of an exchange that have an effect."""
+
+ChangeT = TypeVar("ChangeT")
+
+
+class DeclarationMismatch(NamedTuple):
+    """An option or an argument whose value in the cluster is not the wanted one."""
+
+    name: str
+    existing: Any
+    wanted: Any
+
+
+def options_of(existing: Exchange | MessagingQueue | MessagingBinding) -> dict[str, Any]:
+    """Return the fields of something that the cluster has, under the names of its options."""
+    if isinstance(existing, Exchange):
+        return asdict(existing) | {"exchange_type": existing.type}
+    return asdict(existing)
+
+
+def find_mismatches(
+    kind: str, existing: Mapping[str, Any], wanted: Mapping[str, Any]
+) -> list[DeclarationMismatch]:
+    """Compare the options that `wanted` names, and return those that differ.
+
+    Arguments are compared one by one, by their effect. So an argument without an effect is ignored,
+    and a queue's missing argument equals its default.
+    """
+
+    def effective_values(options: Mapping[str, Any]) -> dict[str, object]:
+        values = {name: options[name] for name in wanted}
+        arguments = values.pop("arguments", {})
+        if kind == "queue":
+            return values | queue_options(arguments_text(arguments)).by_argument()
+        return values | {name: arguments.get(name) for name in EXCHANGE_ARGUMENTS}
+
+    wanted_values = effective_values(wanted)
+    return [
+        DeclarationMismatch(name, value, wanted_values[name])
+        for name, value in effective_values(existing).items()
+        if value != wanted_values[name]
+    ]
+
+
+async def apply_in_stages(
+    stages: Iterable[Iterable[ChangeT]], apply: Callable[[ChangeT], Awaitable[object]]
+) -> None:
+    """Apply the changes of each stage concurrently, and finish a stage before the next begins.
+
+    The first error cancels the rest of its stage, and is raised.
+    """
+    for stage in stages:
+        calls = [partial(apply, change) for change in stage]
+        await for_each(calls, lambda call: call(), CALLS_AT_ONCE)

@@ -104,7 +104,8 @@ class Consuming:
     def end_transaction(self, *, commits: bool) -> dict[int, Outcome]:
         """Return and forget the outcomes. After a rollback, their deliveries are unsettled again."""
         outcomes, self._outcomes = self._outcomes, {}
-        self._settled_through *= commits
+        if not commits:
+            self._settled_through = 0
         return outcomes
 
     def recover(self) -> None:

@@ -23,7 +23,9 @@ from streamlog.protocols.messaging.login import Login, plain_credentials
 
 def mechanisms_of(call: Call) -> tuple[str, ...]:
     """Return the mechanisms that a connection may use."""
-    return ("PLAIN", "AMQPLAIN", *["EXTERNAL"] * has_credentials(call))
+    if has_credentials(call):
+        return "PLAIN", "AMQPLAIN", "EXTERNAL"
+    return "PLAIN", "AMQPLAIN"
 
 
 async def log_in(login: Login, call: Call, mechanism: str, response: bytes) -> None:

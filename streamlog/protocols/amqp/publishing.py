@@ -40,7 +40,7 @@ class Publishing:
         self._number, self._client, self._core, self._shared = number, client, core, client.shared
         self.expected = METHOD
         """The type of frame that must come next on this channel."""
-        self._target: Target = "", "", False
+        self._target = Target("", "", mandatory=False)
         self._properties, self._body, self._size = b"", bytearray(), 0
         self._message_bytes = 0
         """The bytes that the partly received message has reserved in the connection's `Holding`."""
@@ -54,7 +54,7 @@ class Publishing:
             exchange, routing_key, mandatory, immediate = decode_method(payload)[1].values()
             if immediate:
                 raise AmqpError(Code.NOT_IMPLEMENTED, "immediate=true")
-            target = exchange, routing_key, mandatory
+            target = Target(exchange, routing_key, mandatory)
             self._shared.targets.keep(payload, target, len(payload))
         self._target, self.expected = target, HEADER
 
@@ -92,7 +92,7 @@ class Publishing:
         if self.transaction is None:
             self._publish(self._target, properties, payload)
         else:
-            returned = self._return_envelope if self._target[2] else None
+            returned = self._return_envelope if self._target.mandatory else None
             self.transaction.send(self._envelope(self._target, properties), payload, returned)
 
     def _hold(self, size: int) -> None:
@@ -105,7 +105,9 @@ class Publishing:
 
     def _envelope(self, target: Target, properties: bytes) -> Envelope:
         if (envelope := self._shared.envelopes.get((target, properties))) is None:
-            exchange, key = target[:2] if target[0] else reply_target(target[1])
+            exchange, key, _ = target
+            if not exchange:
+                exchange, key = reply_target(key)
             envelope = decode_envelope(exchange, key, properties)
             if "expiration" in envelope.properties:  # The core would accept its own mark EXPIRED.
                 check_expiration(envelope.properties["expiration"])
@@ -118,8 +120,8 @@ class Publishing:
 
     def _publish(self, target: Target, properties: bytes, body: bytes) -> None:
         publisher = self._core.publisher
-        if not publisher.publish(self._envelope(target, properties), body) and target[2]:
-            self._return(*target[:2], properties, body)
+        if not publisher.publish(self._envelope(target, properties), body) and target.mandatory:
+            self._return(target.exchange, target.routing_key, properties, body)
         if self.has_confirms:
             self._unconfirmed[publisher.published] = None
 

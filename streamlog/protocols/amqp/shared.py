@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, NamedTuple
 
 from replication.ports import Random
 from streamlog.model.messaging.envelope import Envelope
@@ -13,8 +13,14 @@ from streamlog.protocols.messaging.resources import Cache
 
 NODE_CHANNELS_MAX: Final = 100_000
 
-Target = tuple[str, str, bool]
-"""The exchange, the routing key and the flag `mandatory` of a publish."""
+
+class Target(NamedTuple):
+    """The arguments of `basic.publish`, which say where a message goes."""
+
+    exchange: str
+    routing_key: str
+    mandatory: bool
+    """Whether the message is returned to its publisher if it reaches no destination."""
 
 
 @dataclass(slots=True)

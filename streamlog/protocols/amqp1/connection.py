@@ -181,7 +181,9 @@ class Amqp1Connection(Connection[Amqp1Error]):
         return frame
 
     async def _log_in(self) -> None:
-        offered = [*["EXTERNAL"] * has_credentials(self.call), *self._mechanisms]
+        offered = list(self._mechanisms)
+        if has_credentials(self.call):
+            offered.insert(0, "EXTERNAL")
         self._send("sasl-mechanisms", mechanisms=offered)
         if (mechanism := (frame := await self._expect("sasl-init")).mechanism) not in offered:
             why = f"the mechanism {mechanism!a:.40} is none of {', '.join(offered)}"

@@ -71,6 +71,7 @@ class Consumer(Link):
         self._interest = Interest()
         self._default: Verdict = "unseen"
         self._waiting: deque[tuple[int, Record, int, int]] = deque()
+        """The number, record, count of failed deliveries and size of each unsent message."""
         self._waiting_bytes = self._bytes_max = self._undeliverable = self._last_number = 0
         self.is_presettled = self._is_draining = self._has_dead_letters = self._is_lookup = False
 
@@ -134,7 +135,8 @@ class Consumer(Link):
             why = f"there is no durable subscription named {interest.name!a}"
             raise Amqp1Error(Condition.NOT_FOUND, why)
         self._interest, self._is_lookup = interest, True
-        address = "/exchanges/" + "/".join(quote(each, safe="") for each in found[0][:2])
+        bound_to, _ = found
+        address = f"/exchanges/{quote(bound_to.exchange, safe='')}/{quote(bound_to.key, safe='')}"
         return compose("source", address=address, durable=2, expiry_policy="never")
 
     async def flow(self, frame: Composite) -> None:
@@ -167,8 +169,8 @@ class Consumer(Link):
     def _return_waiting(self, kept: int) -> None:
         """Return the newest unsent messages to their queue, so that at most `kept` remain."""
         returned = [self._waiting.pop() for _ in range(len(self._waiting) - kept)]
-        self._count_waiting(-sum(each[3] for each in returned))
-        self._settle([each[0] for each in reversed(returned)], "unseen")
+        self._count_waiting(-sum(size for _, _, _, size in returned))
+        self._settle([number for number, _, _, _ in reversed(returned)], "unseen")
 
     def _count_waiting(self, size: int) -> None:
         self._waiting_bytes += size
@@ -190,7 +192,8 @@ class Consumer(Link):
         if expires_at_ms and expiration_ms(record) == 0 and self._consumer:
             # It expired before it reached the queue, which passes it to a waiting consumer anyway.
             self._settle([number], "rejected")
-            self._consumer.allow(self._consumer.allowance + (not self._is_draining))
+            replacements = 0 if self._is_draining else 1
+            self._consumer.allow(self._consumer.allowance + replacements)
             self.window.offer(self)
             self._continue()
             return None

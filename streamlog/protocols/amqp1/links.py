@@ -118,7 +118,7 @@ class Link(ABC):
         is_topic = not {"topic", "temporary-topic"}.isdisjoint(terminus.capabilities)
         if terminus.dynamic:
             self._temporary = await self.client.endpoints.temporary_queue()
-            terminus.address = "topic://" * is_topic + self._temporary
+            terminus.address = f"topic://{self._temporary}" if is_topic else self._temporary
         return parse_address(terminus.address or "", is_topic=is_topic)
 
 

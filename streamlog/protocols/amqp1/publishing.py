@@ -8,6 +8,7 @@ Invariant: outside a transaction, a message is accepted only after its destinati
 from __future__ import annotations
 
 from itertools import groupby
+from operator import itemgetter
 from typing import Any
 
 from streamlog.messaging.session import Channel
@@ -32,16 +33,17 @@ class Confirms(NoListener):
         """The link of each message that is not stored yet, and its delivery id if it needs an outcome."""
 
     def confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
-        accepted: list[tuple[Producer, int, int]] = []
+        accepted: list[tuple[tuple[Producer, int], int]] = []
         for number in numbers:
             link, delivery_id = self.awaited.pop(number)
             if refusal:
                 link.reject(delivery_id, refusal)
             elif delivery_id is not None:
-                accepted.append((link, delivery_id - len(accepted), delivery_id))
-        # Consecutive ids have the same distance from their positions, and share a frame.
-        for (link, _), group in groupby(accepted, lambda each: each[:2]):
-            ids = [each[2] for each in group]
+                # Consecutive ids of a link get the same key, and so share a frame.
+                run_key = link, delivery_id - len(accepted)
+                accepted.append((run_key, delivery_id))
+        for (link, _), group in groupby(accepted, itemgetter(0)):
+            ids = [accepted_id for _, accepted_id in group]
             link.answer(ids[0], ids[-1], ACCEPTED)
 
 

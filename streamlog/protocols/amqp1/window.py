@@ -25,6 +25,8 @@ WORK_PER_TURN: Final = 64 << 10
 FRAME_WORK: Final = 256
 _TRANSFER: Final = Struct(">IHH7sIBI2sIBBB")
 """The layout of a transfer frame up to its payload. Its delivery tag is the delivery id."""
+_TRUE: Final = 0x41
+_FALSE: Final = 0x42
 _TAGGED_BYTES_MAX: Final = 80
 """The largest size of a transfer frame without its payload, if the link chooses the delivery tag."""
 
@@ -164,7 +166,7 @@ class Window:
             frame = _TRANSFER.pack(
                 _TRANSFER.size + len(piece), 0x200, self._channel, b"\x00\x53\x14\xc0\x14\x06\x70",
                 sender.handle, 0x70, number, b"\xa0\x04", number, 0x43,
-                0x42 - sender.is_presettled, 0x42 - has_more,
+                _TRUE if sender.is_presettled else _FALSE, _TRUE if has_more else _FALSE,
             ) + piece  # fmt: skip
         self._room -= 1
         self._next_outgoing_id += 1

@@ -22,4 +22,7 @@ def authorized_operations(
         policy, identity = view.policy, call.permit.identity
         user = policy.principals_of(identity.user, identity.given_roles)
         allowed = [op for op in allowed if policy.decide(user, op, resource_type, name).allowed]
-    return sum(1 << each for each in allowed) | (Operation.DESCRIBE in allowed) << DESCRIBE_CONFIGS
+    bits = sum(1 << each for each in allowed)
+    if Operation.DESCRIBE in allowed:
+        bits |= 1 << DESCRIBE_CONFIGS
+    return bits

@@ -23,7 +23,7 @@ from dataclasses import Field, field, fields
 from functools import cache
 from itertools import groupby
 from operator import attrgetter
-from typing import Any, ClassVar, Final, TypeVar
+from typing import Any, ClassVar, Final, NamedTuple, TypeVar
 
 from streamlog.model.varint import varint
 
@@ -99,7 +99,7 @@ def encode(message: Message, version: int, header: bytes = b"") -> bytes:
     """
     parts = [header]
     kind: type = type(message)
-    _structure(kind, version, version in message.FLEXIBLE)[1](parts.append, message)
+    _structure(kind, version, version in message.FLEXIBLE).write(parts.append, message)
     return b"".join(parts)
 
 
@@ -107,7 +107,7 @@ def encode_item(item: object, message: type[Message], version: int) -> bytes:
     """Encode one structure of an array in `message`. The bytes can replace it in that array."""
     parts: list[bytes] = []
     kind: type = type(item)
-    _structure(kind, version, version in message.FLEXIBLE)[1](parts.append, item)
+    _structure(kind, version, version in message.FLEXIBLE).write(parts.append, item)
     return b"".join(parts)
 
 
@@ -126,7 +126,7 @@ class Reader:
 
     def message(self, kind: type[MessageT], version: int) -> MessageT:
         structure: type = kind
-        message: MessageT = _structure(structure, version, version in kind.FLEXIBLE)[0](self)
+        message: MessageT = _structure(structure, version, version in kind.FLEXIBLE).read(self)
         return message
 
     def take(self, size: int) -> bytes:
@@ -177,7 +177,13 @@ class Reader:
 
 
 _Put = Callable[[bytes], None]
-_Codec = tuple[Callable[[Reader], Any], Callable[[_Put, Any], None]]
+
+
+class _Codec(NamedTuple):
+    """The functions that decode and encode one type of value in one version."""
+
+    read: Callable[[Reader], Any]
+    write: Callable[[_Put, Any], None]
 
 
 @cache
@@ -203,11 +209,11 @@ def _structure(kind: type, version: int, flexible: bool) -> _Codec:
         for each in run:
             spec = each.metadata
             codec = _codec(spec["kind"], version, flexible, version >= spec["null_since"])
-            reads.append((each.name, None, codec[0]))
-            writes.append((attrgetter(each.name), None, codec[1]))
+            reads.append((each.name, None, codec.read))
+            writes.append((attrgetter(each.name), None, codec.write))
     if not tagged:
-        return _structure_reader(kind, reads, flexible), _structure_writer(writes, flexible)
-    untagged = _structure_reader(kind, reads, False), _structure_writer(writes, False)
+        return _Codec(_structure_reader(kind, reads, flexible), _structure_writer(writes, flexible))
+    untagged = _Codec(_structure_reader(kind, reads, False), _structure_writer(writes, False))
     return _with_tagged(untagged, tagged, version)
 
 
@@ -219,25 +225,25 @@ def _with_tagged(untagged: _Codec, tagged: list[Field[Any]], version: int) -> _C
     }
 
     def read(reader: Reader) -> object:
-        value = untagged[0](reader)
+        value = untagged.read(reader)
         for _ in reader.counted(reader.varint()):
             tag, data = reader.varint(), reader.take(reader.varint())
             if tag in known:
                 each, codec = known[tag]
-                setattr(value, each.name, codec[0](Reader(data)))
+                setattr(value, each.name, codec.read(Reader(data)))
         return value
 
     def write(put: _Put, value: object) -> None:
-        untagged[1](put, value)
+        untagged.write(put, value)
         sections = []
         for tag, (each, codec) in known.items():
             if (given := getattr(value, each.name)) != each.default:
                 parts: list[bytes] = []
-                codec[1](parts.append, given)
+                codec.write(parts.append, given)
                 sections.append(varint(tag) + varint(sum(map(len, parts))) + b"".join(parts))
         put(varint(len(sections)) + b"".join(sections))
 
-    return read, write
+    return _Codec(read, write)
 
 
 def _is_fixed(kind: object) -> bool:
@@ -304,7 +310,7 @@ def _codec(kind: Any, version: int, flexible: bool, nullable: bool = False) -> _
         return _sized(kind == "string", item, flexible, nullable)
     form = struct.Struct(">" + _FORMATS[kind])
     pack, unpack, size = form.pack, form.unpack, form.size
-    return lambda reader: unpack(reader.take(size))[0], lambda put, value: put(pack(value))
+    return _Codec(lambda reader: unpack(reader.take(size))[0], lambda put, value: put(pack(value)))
 
 
 def _or_null(structure: _Codec) -> _Codec:
@@ -315,7 +321,9 @@ def _or_null(structure: _Codec) -> _Codec:
         if value is not None:
             write_structure(put, value)
 
-    return lambda reader: read_structure(reader) if reader.take(1) < b"\x80" else None, write
+    return _Codec(
+        lambda reader: read_structure(reader) if reader.take(1) < b"\x80" else None, write
+    )
 
 
 def _sized(is_string: bool, item: _Codec | None, flexible: bool, nullable: bool) -> _Codec:
@@ -360,7 +368,7 @@ def _sized(is_string: bool, item: _Codec | None, flexible: bool, nullable: bool)
             for each in value:
                 write_item(put, each)
 
-    return read, write
+    return _Codec(read, write)
 
 
 def _utf8(text: str) -> bytes:

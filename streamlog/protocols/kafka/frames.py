@@ -63,7 +63,9 @@ class Frame:
         """Encode the frame of this request's response."""
         version = self.version if self.version in response.VERSIONS else 0
         has_tags = version in response.FLEXIBLE and response.KEY != ApiVersionsRequest.KEY
-        header = self.correlation_id.to_bytes(4, signed=True) + bytes(has_tags)
+        header = self.correlation_id.to_bytes(4, signed=True)
+        if has_tags:
+            header += b"\0"  # There are no tagged fields.
         return encode(response, version, header)
 
 

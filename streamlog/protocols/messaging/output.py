@@ -42,7 +42,10 @@ class Writer:
         before = self._readers.pop(id(body), 0)
         if after := before + change:
             self._readers[id(body)] = after
-        self.unread_bytes += len(body) * (bool(after) - bool(before))
+        if after and not before:
+            self.unread_bytes += len(body)
+        elif before and not after:
+            self.unread_bytes -= len(body)
 
     def _write(self) -> None:
         due, work = self._due, 0

@@ -58,7 +58,9 @@ class Delivering:
             common = encode_properties(properties_of(message.envelope)) if version == 5 else b""
             encoded = message.encoded[version] = topic, len(common), common + message.body
         topic, common_bytes, rest = encoded
-        first = PUBLISH << 4 | DUP * (delivery.is_repeated and qos > 0) | qos << 1 | delivery.retain
+        first = PUBLISH << 4 | qos << 1 | delivery.retain
+        if qos and delivery.is_repeated:
+            first |= DUP
         packet_id = delivery.packet_id.to_bytes(2) if qos else b""
         if version < 5:
             return self._output.add_shared(_start(first, topic + packet_id, rest), rest)

@@ -39,7 +39,8 @@ ALIASES_MAX: Final = 16
 """The most topic aliases in each direction."""
 _ALIASED_BYTES_MAX: Final = 1_024
 _TEMPORARY: Final = (Code.SERVER_UNAVAILABLE, Code.SERVER_BUSY, Code.SERVER_SHUTTING_DOWN)
-_SUCCESS: Final = (Code.NO_MATCHING_SUBSCRIBERS, Code.SUCCESS)
+_SUCCESS: Final = {True: Code.SUCCESS, False: Code.NO_MATCHING_SUBSCRIBERS}
+"""The reason code of an accepted message, by whether it has a destination."""
 
 _LOG = logging.getLogger(__name__)
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from typing import Final
+from typing import Final, NamedTuple
 
 from streamlog.messaging.session import Filter
 from streamlog.model.errors import StreamlogError
@@ -29,6 +29,16 @@ CLIENT_CODES: Final = {
 """The reason codes that a client may send."""
 
 
+class ConnectWill(NamedTuple):
+    """The will in a CONNECT, which is published if the client leaves without withdrawing it."""
+
+    flags: int
+    """The QoS and the retain flag, as the first byte of a PUBLISH would have them."""
+    properties: Properties
+    topic: str
+    payload: bytes
+
+
 @dataclass(slots=True)
 class Connect:
     """The fields of a CONNECT after its protocol version."""
@@ -37,8 +47,7 @@ class Connect:
     keep_alive_s: int
     properties: Properties
     client_id: str
-    will: tuple[int, Properties, str, bytes] | None
-    """The flags that its PUBLISH would have, and its properties, topic and payload."""
+    will: ConnectWill | None
     user: str
     password: str | None = field(repr=False)
 
@@ -67,7 +76,9 @@ def read_connect(reader: Reader, version: int) -> Connect:
     client_id = reader.field("text")
     if flags & 4:
         will_properties = reader.properties(packets.WILL) if version == 5 else {}
-        will = will_flags, will_properties, reader.field("text"), reader.field("binary")
+        will = ConnectWill(
+            will_flags, will_properties, reader.field("text"), reader.field("binary")
+        )
     user = reader.field("text") if flags & 0x80 else ""
     password = reader.field("binary").decode(errors="replace") if flags & 0x40 else None
     reader.check_end()

@@ -267,7 +267,7 @@ async def _pending(client: Client, words: list[bytes]) -> Reply:
         raise RedisError(SYNTAX)
     count, consumer = max(0, integer(rest[2])), rest[3] if rest[3:] else None
     found = await group.pending(parse_range(*rest[:2]), count, consumer, idle_ms)
-    return [[bytes(each.id), *each[1:]] for each in found]
+    return [[bytes(each.id), each.consumer, each.idle_ms, each.deliveries] for each in found]
 
 
 async def _groups(client: Client, words: list[bytes]) -> Reply:

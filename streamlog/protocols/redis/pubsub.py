@@ -90,7 +90,8 @@ async def _unsubscribe(kind: str, client: Client, names: list[bytes]) -> Reply:
     await state.live.until_settled()
     await state.deliveries.until_sent()
     async for name in _in_turns(names):
-        client.subscriptions -= named.pop(name, None) is not None
+        if named.pop(name, None) is not None:
+            client.subscriptions -= 1
         _confirm(client, what, name)
     return NO_REPLY
 

@@ -50,11 +50,13 @@ def parse_id(word: bytes, missing_offset: int = 0) -> EntryId:
 
 def parse_range(low: bytes, high: bytes) -> tuple[EntryId, EntryId]:
     """Return the inclusive bounds of a range, in which "(" excludes an id. Raises RedisError."""
-    first = _ENDS.get(low) or parse_id(low.removeprefix(b"(")).plus(low[:1] == b"(")
+    first = _ENDS.get(low) or parse_id(low.removeprefix(b"(")).plus(
+        1 if low.startswith(b"(") else 0
+    )
     if first > LAST_ID:
         raise RedisError("ERR invalid start ID for the interval")
     last = _ENDS.get(high) or parse_id(high.removeprefix(b"("), LAST_ID.offset)
-    if (last := last.plus(-(high[:1] == b"("))) < FIRST_ID:
+    if (last := last.plus(-1 if high.startswith(b"(") else 0)) < FIRST_ID:
         raise RedisError("ERR invalid end ID for the interval")
     return first, last
 
@@ -90,7 +92,8 @@ def _options(words: list[bytes]) -> tuple[Trim | None, bool, list[bytes]]:
             if trim is not None:
                 both = "MAXLEN and MINID options at the same time are not compatible"
                 raise RedisError(f"{SYNTAX}, {both}")
-            at += 1 + (words[at + 1] in (b"~", b"=") and at + 2 < len(words))
+            has_modifier = words[at + 1] in (b"~", b"=") and at + 2 < len(words)
+            at += 2 if has_modifier else 1
             keep = parse_id(words[at]) if option == b"MINID" else _amount("MAXLEN", words[at])
             trim = Trim(keep, is_exact=words[at - 1] != b"~")
         elif option == b"LIMIT" and has_value:
@@ -167,7 +170,8 @@ async def _reading(client: Client) -> AsyncIterator[Reading]:
 
 
 async def _range(client: Client, words: list[bytes], *, backwards: bool = False) -> Reply:
-    (first, last), count = parse_range(words[1 + backwards], words[2 - backwards]), None
+    low, high = (words[2], words[1]) if backwards else (words[1], words[2])
+    (first, last), count = parse_range(low, high), None
     for at in range(3, len(words), 2):
         if words[at].upper() != b"COUNT" or at + 1 == len(words):
             raise RedisError(SYNTAX)

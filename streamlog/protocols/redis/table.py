@@ -39,7 +39,7 @@ def find(words: list[bytes]) -> tuple[str, list[bytes]]:
         )
     if len(words) != (arity := COMMANDS[name].arity) and not 0 < -arity <= len(words):
         raise wrong_arity(name)
-    return name, words[1 + (name != first) :]
+    return name, words[1:] if name == first else words[2:]
 
 
 def check_for_subscriber(name: str) -> None:

@@ -148,7 +148,7 @@ class Subscriptions:
         for number, record in enumerate(records, first):
             envelope, body = Envelope.of(record), record.value
             source = envelope.exchange, envelope.routing_key
-            is_other = envelope.exchange and source != to.address[:2]
+            is_other = envelope.exchange and source != (to.address.exchange, to.address.key)
             headers = {
                 "subscription": tag,
                 "destination": destination_of(*source) if is_other else to.destination,

@@ -47,10 +47,14 @@ async def describe_acls(
 ) -> describe.DescribeAclsResponse:
     """Return the matching ACLs, grouped by resource."""
     found = sorted(each for each in _bindings(parts) if _matches(request.body, each))
-    resources = [
-        describe.DescribeAclsResource(*resource, [describe.AclDescription(*b[3:]) for b in group])
-        for resource, group in grouped(found, lambda each: each[:3]).items()
-    ]
+    by_resource = grouped(found, lambda each: (each.resource_type, each.name, each.pattern_type))
+    resources = []
+    for resource, bindings in by_resource.items():
+        descriptions = [
+            describe.AclDescription(each.principal, each.host, each.operation, each.permission_type)
+            for each in bindings
+        ]
+        resources.append(describe.DescribeAclsResource(*resource, descriptions))
     return describe.DescribeAclsResponse(resources=resources)
 
 

@@ -42,6 +42,7 @@ _NOT_UNCLEAN: Final = (
 )
 
 _Election = tuple[str, Partition, PartitionResult]
+"""A topic's name, one of its partitions, and that partition's part of the response."""
 
 
 class Elections:
@@ -109,7 +110,9 @@ class Elections:
         try:
             with suppress(TimeoutError):
                 async with asyncio.timeout(timeout_ms / 1_000):
-                    elections = [partial(self._elect, *each[1:]) for each in due]
+                    elections = [
+                        partial(self._elect, partition, result) for _, partition, result in due
+                    ]
                     await gather_bounded(elections, RETURNS_CONCURRENT)
         finally:
             asked = MovePartitionsRequest()

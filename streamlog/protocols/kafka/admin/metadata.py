@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from contextlib import suppress
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from replication.ports import Permit
 from replication.types import NodeId
@@ -56,13 +56,20 @@ _BROKERS, _CONTROLLERS = 1, 2
 _LOG = logging.getLogger(__name__)
 
 
-def brokers(
-    parts: Parts, listener: str, *, with_dead: bool = False
-) -> list[tuple[NodeId, str, int, str | None]]:
-    """Return id, host, port and rack of the nodes that have this listener, by default the live ones."""
+class BrokerEndpoint(NamedTuple):
+    """A node as a Kafka broker, with the address of one of its listeners."""
+
+    node_id: NodeId
+    host: str
+    port: int
+    rack: str | None
+
+
+def brokers(parts: Parts, listener: str, *, with_dead: bool = False) -> list[BrokerEndpoint]:
+    """Return the nodes that have this listener. Without `with_dead`, only live ones are included."""
     live = parts.raft.live_nodes()
     return [
-        (node.node_id, host_of(at), port_of(at), node.rack or None)
+        BrokerEndpoint(node.node_id, host_of(at), port_of(at), node.rack or None)
         for node in parts.cluster.view.nodes()
         if (with_dead or node.node_id in live) and (at := dict(node.listeners).get(listener))
     ]
@@ -85,7 +92,7 @@ async def describe_cluster(
         cluster_id=cluster_id_text(view.cluster_id),
         controller_id=parts.settings.now.node_id,
         brokers=[
-            DescribeClusterBroker(*each, is_fenced=each[0] not in live)
+            DescribeClusterBroker(*each, is_fenced=each.node_id not in live)
             for each in brokers(parts, call.listener, with_dead=request.body.include_fenced_brokers)
         ],
     )
@@ -208,7 +215,7 @@ class Describer:
     def __init__(self, parts: Parts, listener: str) -> None:
         self._parts = parts
         self.brokers = brokers(parts, listener)
-        self._reachable = {node_id for node_id, *_ in self.brokers}
+        self._reachable = {each.node_id for each in self.brokers}
         self._live = parts.raft.live_nodes()
         self._entries = 0
         self._encoded: dict[tuple[int, ...], bytes] = {}

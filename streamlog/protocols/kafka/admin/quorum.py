@@ -33,9 +33,9 @@ async def describe_quorum(
     partition, listener = await _metadata_partition(parts), request.call.listener
     voters = {each.replica_id for each in partition.current_voters}
     nodes = [
-        quorum.Node(node_id, [quorum.Listener(listener.upper(), host, port)])
-        for node_id, host, port, _ in brokers(parts, listener, with_dead=True)
-        if node_id in voters
+        quorum.Node(broker.node_id, [quorum.Listener(listener.upper(), broker.host, broker.port)])
+        for broker in brokers(parts, listener, with_dead=True)
+        if broker.node_id in voters
     ]
     topics = [quorum.TopicData(METADATA_TOPIC, [partition])]
     return quorum.DescribeQuorumResponse(topics=topics, nodes=nodes)

@@ -7,7 +7,6 @@ from contextlib import suppress
 from typing import Any, Final
 
 from streamlog.model.errors import Reason, StreamlogError
-from streamlog.protocols.kafka.admin.entries import grouped
 from streamlog.protocols.kafka.api import Parts, Request
 from streamlog.protocols.kafka.errors import ErrorCode, code_of
 from streamlog.protocols.kafka.share.state import CLOSE, Partition, Session
@@ -45,8 +44,12 @@ async def settle(parts: Parts, request: Request[Any], session: Session) -> dict[
     for at, given in batches.items():
         outcomes[at], found = _checked(at, given, session)
         valid += found
-    rejected = [each for each in valid if each[2] == REJECT]
-    for part in filter(None, (rejected, [each for each in valid if each[2] != REJECT])):
+    rejected: list[Acknowledgement] = []
+    others: list[Acknowledgement] = []
+    for acknowledgement in valid:
+        _, _, kind = acknowledgement
+        (rejected if kind == REJECT else others).append(acknowledgement)
+    for part in filter(None, (rejected, others)):
         try:
             outcomes |= await _settle_part(parts, request, session, part)
         except Exception as failure:
@@ -89,10 +92,12 @@ async def _settle_part(
     parts: Parts, request: Request[Any], session: Session, part: list[Acknowledgement]
 ) -> dict[Partition, Outcome]:
     """Settle acknowledgements in one call. Return an error for each partition with an expired lease."""
-    by_type = grouped(part, lambda each: each[2])
+    by_type: dict[int, list[tuple[Partition, int]]] = {}
+    for at, offset, kind in part:
+        by_type.setdefault(kind, []).append((at, offset))
     settlements = [
         pb.Settlement(
-            receipts=[session.receipts[each[:2]] for each in run],
+            receipts=[session.receipts[each] for each in run],
             disposition=_SETTLEMENTS[kind][0],
             error=_SETTLEMENTS[kind][1],
         )
@@ -107,7 +112,7 @@ async def _settle_part(
         results = await _settled(parts, request, settlements)
     late: dict[Partition, Outcome] = {}
     in_order = (each for run in by_type.values() for each in run)
-    for (at, offset, _), result in zip(in_order, results, strict=True):
+    for (at, offset), result in zip(in_order, results, strict=True):
         del session.receipts[at, offset]
         if result != pb.SETTLE_RESULT_OK:
             late[at] = _NOT_HELD

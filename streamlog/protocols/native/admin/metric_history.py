@@ -141,10 +141,8 @@ class MetricHistory:
 
     async def get(self, request: pb.GetMetricHistoryRequest) -> pb.GetMetricHistoryResponse:
         """Return the requested series. Raises UNKNOWN_TOPIC, INVALID_TOPIC_NAME, INVALID_REQUEST."""
-        if (
-            bool(request.topic) + bool(request.group) + bool(request.queue) + request.topic_rates
-            > 1
-        ):
+        choices = request.topic, request.group, request.queue, request.topic_rates
+        if len([each for each in choices if each]) > 1:
             why = "set at most one of topic, group, queue and topic_rates"
             raise StreamlogError(Reason.INVALID_REQUEST, why)
         self._advance()

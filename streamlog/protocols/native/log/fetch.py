@@ -320,7 +320,8 @@ class _FetchSession:
             self._waiting_to_read[cursor] = None
             return
         cursor.reading = True
-        self._counters.disk_fetches += stored is None
+        if stored is None:
+            self._counters.disk_fetches += 1
         self._credit -= limit  # Reserve it, so that concurrent reads cannot overdraw it.
         task = asyncio.get_running_loop().create_task(self._read(cursor, limit, stored))
         self._reads[task] = None

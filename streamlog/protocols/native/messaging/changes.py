@@ -120,6 +120,10 @@ def _parts(binding: pb.BindingDefinition) -> tuple[str, str, str, str, Table]:
     """Validate a binding, and return it as the arguments of `Definitions.bind`."""
     check_kind("source_kind", binding.source_kind, EXCHANGE, TOPIC)
     check_kind("destination_kind", kind := binding.destination_kind, QUEUE, EXCHANGE, TOPIC)
-    source = names.TOPIC_PREFIX * (binding.source_kind == TOPIC) + binding.source
-    destination = names.TOPIC_PREFIX * (kind == TOPIC) + binding.destination
+    source = binding.source
+    if binding.source_kind == TOPIC:
+        source = names.TOPIC_PREFIX + source
+    destination = binding.destination
+    if kind == TOPIC:
+        destination = names.TOPIC_PREFIX + destination
     return source, kind, destination, binding.key, parse_arguments(binding.arguments_json)

@@ -76,9 +76,10 @@ class Listings:
         topology, counts = await self._topology(), Counter[tuple[object, type]]()
         async for each in paced(topology.entries.values()):
             if isinstance(each, Queue) and each.forward_to:
-                counts[each.vhost, Binding] += bool(each.source_topic)
+                if each.source_topic:
+                    counts[each.vhost, Binding] += 1
             elif not _is_of_hub(each):
-                counts[each[0], type(each)] += 1
+                counts[each[0], type(each)] += 1  # A counted entry's first field is its vhost.
 
         def describe(name: str) -> pb.VirtualHostSummary:
             return pb.VirtualHostSummary(

@@ -16,7 +16,7 @@ RERUNS ?= 0
 # Tests start hundreds of nodes and commands. Without bytecode, each would compile the source again.
 unexport PYTHONDONTWRITEBYTECODE
 
-.PHONY: help install proto kafka-protocol pages proto-baseline buf typescript-example toolchains test-clients test-lowest test-newest demo test test-long lint check sim \
+.PHONY: help install proto kafka-protocol pages blocking-client proto-baseline buf typescript-example toolchains test-clients test-lowest test-newest demo test test-long lint check sim \
   test-all test-faults test-simulated test-exhaustive exhaustive-simulated exhaustive-real exhaustive-faults exhaustive-sqs \
   test-engines test-kafka test-queues test-sqs test-amqp test-mqtt test-stomp test-jms test-pubsub test-redis test-nats test-servicebus test-pairs test-console compatibility docs pictures wheels release sanitize crash-states storm soak fuzz bench bench-tiered cluster clean
 
@@ -61,6 +61,10 @@ kafka-protocol: install
 # Regenerate the reference pages, the alerts and the dashboard.
 pages: install
 	$(BIN)/python -m contract.pages
+
+# Regenerate the blocking client's wrappers after a change of the asyncio client's public methods.
+blocking-client: install
+	$(BIN)/python -m contract.blocking_client
 
 BUF := $(CURDIR)/var/buf/node_modules/.bin/buf
 BUF_VERSION := 1.75.0

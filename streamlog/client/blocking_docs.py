@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from functools import update_wrapper
 from typing import Final, TypeVar
 
 FunctionT = TypeVar("FunctionT", bound=Callable[..., object])
@@ -33,6 +34,16 @@ def documented_as(counterpart: Callable[..., object]) -> Callable[[FunctionT], F
         return method
 
     return document
+
+
+def wrapper_of(counterpart: Callable[..., object]) -> Callable[[FunctionT], FunctionT]:
+    """Return a decorator that gives a blocking method its counterpart's name and docstring."""
+
+    def describe(method: FunctionT) -> FunctionT:
+        update_wrapper(method, counterpart)
+        return documented_as(counterpart)(method)
+
+    return describe
 
 
 def _without_await(docstring: str) -> str:

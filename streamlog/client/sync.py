@@ -25,6 +25,9 @@ Example:
     ```
 """
 
+# This module holds only the code that differs from the asyncio client. The methods that just pass a
+# call on are inherited from `blocking_wrappers`, which `make blocking-client` generates.
+
 from __future__ import annotations
 
 import asyncio
@@ -35,14 +38,12 @@ from collections.abc import (
     Awaitable,
     Callable,
     Hashable,
-    ItemsView,
     Iterable,
     Iterator,
     Mapping,
-    ValuesView,
 )
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import AbstractContextManager, contextmanager, suppress
+from contextlib import contextmanager, suppress
 from contextvars import Context, copy_context
 from datetime import datetime
 from functools import partial, wraps
@@ -50,6 +51,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any, Concatenate, Final, Literal, ParamSpec, Self, TypeVar
 from weakref import WeakSet
 
+from streamlog.client import blocking_wrappers as wrappers
 from streamlog.client import client as aio_client
 from streamlog.client import reading as aio_reading
 from streamlog.client.arguments import Milliseconds, as_ms, check_functions
@@ -59,7 +61,6 @@ from streamlog.client.consume import consumer as aio_consumer
 from streamlog.client.errors import ClientClosed, ClientError, WrongUse
 from streamlog.client.groups import worker as aio_worker
 from streamlog.client.groups.calls import OffsetsToCommit
-from streamlog.client.groups.options import MembershipView
 from streamlog.client.groups.worker import Key, Verdict
 from streamlog.client.handler_threads import HandlerThreads, thread_count
 from streamlog.client.operate import admin as aio_admin
@@ -201,36 +202,7 @@ class _Blocking:
             raise
 
 
-def _waits(
-    method: Callable[Concatenate[Any, ParamsT], Awaitable[ResultT]],
-) -> Callable[Concatenate[Any, ParamsT], ResultT]:
-    """Return a method that runs the counterpart's coroutine and waits for its result."""
-
-    @documented_as(method)
-    @wraps(method)
-    def call(self: Any, /, *args: ParamsT.args, **kwargs: ParamsT.kwargs) -> ResultT:
-        async def work() -> ResultT:
-            return await method(self._aio, *args, **kwargs)
-
-        return self._worker.run(work())  # type: ignore[no-any-return]
-
-    return call
-
-
-def _hands_over(
-    method: Callable[Concatenate[Any, ParamsT], ResultT],
-) -> Callable[Concatenate[Any, ParamsT], ResultT]:
-    """Return a method that runs the counterpart's plain method in the event loop's thread."""
-
-    @documented_as(method)
-    @wraps(method)
-    def call(self: Any, /, *args: ParamsT.args, **kwargs: ParamsT.kwargs) -> ResultT:
-        return self._worker.call(lambda: method(self._aio, *args, **kwargs))  # type: ignore[no-any-return]
-
-    return call
-
-
-class Admin(_Blocking, aio=aio_admin.Admin):
+class Admin(_Blocking, wrappers.AdminWrappers, aio=aio_admin.Admin):
     """Manages topics, consumer groups, queues, schemas, access and nodes, with blocking calls.
 
     Use it as a context manager. Every method can raise a ClientError, whose `reason` says why the
@@ -245,104 +217,8 @@ class Admin(_Blocking, aio=aio_admin.Admin):
         self._aio = self._make(partial(aio_admin.Admin, *args, **kwargs))
         self._worker.ends_by(self, self._aio.close)
 
-    create_topic = _waits(aio_admin.Admin.create_topic)
-    alter_topic = _waits(aio_admin.Admin.alter_topic)
-    add_partitions = _waits(aio_admin.Admin.add_partitions)
-    delete_topic = _waits(aio_admin.Admin.delete_topic)
-    list_topics = _waits(aio_admin.Admin.list_topics)
-    describe_topic = _waits(aio_admin.Admin.describe_topic)
-    describe_cluster = _waits(aio_admin.Admin.describe_cluster)
-    describe_node = _waits(aio_admin.Admin.describe_node)
-    describe_replicas = _waits(aio_admin.Admin.describe_replicas)
-    describe_damage = _waits(aio_admin.Admin.describe_damage)
-    queue_history = _waits(aio_admin.Admin.queue_history)
-    metric_history = _waits(aio_admin.Admin.metric_history)
-    topic_rates = _waits(aio_admin.Admin.topic_rates)
-    force_recover = _waits(aio_admin.Admin.force_recover)
-    force_recover_cluster = _waits(aio_admin.Admin.force_recover_cluster)
-    set_node_condition = _waits(aio_admin.Admin.set_node_condition)
-    drain_node = _waits(aio_admin.Admin.drain_node)
-    begin_maintenance = _waits(aio_admin.Admin.begin_maintenance)
-    return_to_service = _waits(aio_admin.Admin.return_to_service)
-    remove_node = _waits(aio_admin.Admin.remove_node)
-    set_controllers = _waits(aio_admin.Admin.set_controllers)
-    raise_cluster_version = _waits(aio_admin.Admin.raise_cluster_version)
-    move_partitions = _waits(aio_admin.Admin.move_partitions)
-    set_replication_factor = _waits(aio_admin.Admin.set_replication_factor)
-    rebalance = _waits(aio_admin.Admin.rebalance)
-    list_moves = _waits(aio_admin.Admin.list_moves)
-    list_offsets = _waits(aio_admin.Admin.list_offsets)
-    trim = _waits(aio_admin.Admin.trim)
-    erase_keys = _waits(aio_admin.Admin.erase_keys)
-    check_erasure = _waits(aio_admin.Admin.check_erasure)
-    list_groups = _waits(aio_admin.Admin.list_groups)
-    describe_group = _waits(aio_admin.Admin.describe_group)
-    group_offsets = _waits(aio_admin.Admin.group_offsets)
-    reset_group_offsets = _waits(aio_admin.Admin.reset_group_offsets)
-    delete_group_offsets = _waits(aio_admin.Admin.delete_group_offsets)
-    delete_group = _waits(aio_admin.Admin.delete_group)
-    create_queue = _waits(aio_admin.Admin.create_queue)
-    alter_queue = _waits(aio_admin.Admin.alter_queue)
-    delete_queue = _waits(aio_admin.Admin.delete_queue)
-    purge_queue = _waits(aio_admin.Admin.purge_queue)
-    seek_queue = _waits(aio_admin.Admin.seek_queue)
-    peek_queue = _waits(aio_admin.Admin.peek_queue)
-    describe_queue = _waits(aio_admin.Admin.describe_queue)
-    list_queues = _waits(aio_admin.Admin.list_queues)
-    list_dead_letters = _waits(aio_admin.Admin.list_dead_letters)
-    redrive_dead_letters = _waits(aio_admin.Admin.redrive_dead_letters)
-    purge_dead_letters = _waits(aio_admin.Admin.purge_dead_letters)
-    register_schema = _waits(aio_admin.Admin.register_schema)
-    import_schema = _waits(aio_admin.Admin.import_schema)
-    find_schema = _waits(aio_admin.Admin.find_schema)
-    check_compatibility = _waits(aio_admin.Admin.check_compatibility)
-    get_schema = _waits(aio_admin.Admin.get_schema)
-    list_schema_uses = _waits(aio_admin.Admin.list_schema_uses)
-    list_subjects = _waits(aio_admin.Admin.list_subjects)
-    list_subject_versions = _waits(aio_admin.Admin.list_subject_versions)
-    get_subject_version = _waits(aio_admin.Admin.get_subject_version)
-    list_referrers = _waits(aio_admin.Admin.list_referrers)
-    delete_subject = _waits(aio_admin.Admin.delete_subject)
-    get_subject_config = _waits(aio_admin.Admin.get_subject_config)
-    alter_subject_config = _waits(aio_admin.Admin.alter_subject_config)
-    list_transactions = _waits(aio_admin.Admin.list_transactions)
-    describe_transaction = _waits(aio_admin.Admin.describe_transaction)
-    abort_transaction = _waits(aio_admin.Admin.abort_transaction)
-    bind_mqtt = _waits(aio_admin.Admin.bind_mqtt)
-    unbind_mqtt = _waits(aio_admin.Admin.unbind_mqtt)
-    list_mqtt_bindings = _waits(aio_admin.Admin.list_mqtt_bindings)
-    describe_mqtt = _waits(aio_admin.Admin.describe_mqtt)
-    list_mqtt_sessions = _waits(aio_admin.Admin.list_mqtt_sessions)
-    delete_mqtt_session = _waits(aio_admin.Admin.delete_mqtt_session)
-    list_retained_messages = _waits(aio_admin.Admin.list_retained_messages)
-    delete_retained_messages = _waits(aio_admin.Admin.delete_retained_messages)
-    describe_messaging = _waits(aio_admin.Admin.describe_messaging)
-    list_virtual_hosts = _waits(aio_admin.Admin.list_virtual_hosts)
-    create_virtual_host = _waits(aio_admin.Admin.create_virtual_host)
-    delete_virtual_host = _waits(aio_admin.Admin.delete_virtual_host)
-    list_exchanges = _waits(aio_admin.Admin.list_exchanges)
-    declare_exchange = _waits(aio_admin.Admin.declare_exchange)
-    delete_exchange = _waits(aio_admin.Admin.delete_exchange)
-    list_messaging_queues = _waits(aio_admin.Admin.list_messaging_queues)
-    declare_messaging_queue = _waits(aio_admin.Admin.declare_messaging_queue)
-    purge_messaging_queue = _waits(aio_admin.Admin.purge_messaging_queue)
-    delete_messaging_queue = _waits(aio_admin.Admin.delete_messaging_queue)
-    list_bindings = _waits(aio_admin.Admin.list_bindings)
-    declare_binding = _waits(aio_admin.Admin.declare_binding)
-    delete_binding = _waits(aio_admin.Admin.delete_binding)
-    list_connections = _waits(aio_admin.Admin.list_connections)
-    close_connection = _waits(aio_admin.Admin.close_connection)
-    list_consumers = _waits(aio_admin.Admin.list_consumers)
-    alter_access = _waits(aio_admin.Admin.alter_access)
-    create_user = _waits(aio_admin.Admin.create_user)
-    set_password = _waits(aio_admin.Admin.set_password)
-    create_api_key = _waits(aio_admin.Admin.create_api_key)
-    describe_access = _waits(aio_admin.Admin.describe_access)
-    check_access = _waits(aio_admin.Admin.check_access)
-    who_am_i = _waits(aio_admin.Admin.who_am_i)
 
-
-class Consumer(_Blocking, aio=aio_consumer.Consumer):
+class Consumer(_Blocking, wrappers.ConsumerWrappers, aio=aio_consumer.Consumer):
     """Reads records from partitions with blocking calls, alone or in a consumer group.
 
     With `group` and `topics`, the members of the consumer group share the partitions, and each
@@ -391,40 +267,11 @@ class Consumer(_Blocking, aio=aio_consumer.Consumer):
 
         return call
 
-    subscribe = _waits(aio_consumer.Consumer.subscribe)
-    commit = _waits(aio_consumer.Consumer.commit)
-    commit_nowait = _hands_over(aio_consumer.Consumer.commit_nowait)
-    committed = _waits(aio_consumer.Consumer.committed)
-    lag = _hands_over(aio_consumer.Consumer.lag)
-    assign = _hands_over(aio_consumer.Consumer.assign)
-    pause = _hands_over(aio_consumer.Consumer.pause)
-    resume = _hands_over(aio_consumer.Consumer.resume)
-    partitions_for = _waits(aio_consumer.Consumer.partitions_for)
-    seek = _waits(aio_consumer.Consumer.seek)
-    seek_to_beginning = _waits(aio_consumer.Consumer.seek_to_beginning)
-    seek_to_end = _waits(aio_consumer.Consumer.seek_to_end)
-    seek_to_time = _waits(aio_consumer.Consumer.seek_to_time)
-    position = _waits(aio_consumer.Consumer.position)
-    beginning_offsets = _waits(aio_consumer.Consumer.beginning_offsets)
-    end_offsets = _waits(aio_consumer.Consumer.end_offsets)
-    offsets_for_times = _waits(aio_consumer.Consumer.offsets_for_times)
-    getone = _waits(aio_consumer.Consumer.getone)
-    getmany = _waits(aio_consumer.Consumer.getmany)
-
     @property
     def assignment(self) -> list[TopicPartition]:
         """The partitions that are currently assigned to this consumer."""
         self._worker.check()
         return self._aio.assignment
-
-    @property
-    def membership(self) -> MembershipView:
-        """This consumer's view of its membership. Raises WrongUse if it has no `group`."""
-        return self._worker.call(lambda: self._aio.membership)
-
-    @documented_as(aio_consumer.Consumer.traced)
-    def traced(self, record: ConsumerRecord) -> AbstractContextManager[None]:
-        return self._aio.traced(record)
 
     def __iter__(self) -> Iterator[ConsumerRecord]:
         """Yield records one by one, forever."""
@@ -461,7 +308,7 @@ class Consumer(_Blocking, aio=aio_consumer.Consumer):
                 self._callbacks.shutdown(wait=False)
 
 
-class Producer(_Blocking, aio=aio_producer.Producer):
+class Producer(_Blocking, wrappers.ProducerWrappers, aio=aio_producer.Producer):
     """Sends records to topics in batches, with blocking calls.
 
     A record is acknowledged when a majority of its partition's replicas have it on disk. By default
@@ -485,25 +332,9 @@ class Producer(_Blocking, aio=aio_producer.Producer):
         self._worker.ends_by(self, partial(self._handover.close, EXIT_FLUSH_MS))
         self._worker.run(self._aio.start())
 
-    send = _waits(aio_producer.Producer.send)
-    append_batch = _waits(aio_producer.Producer.append_batch)
-
     @documented_as(aio_producer.Producer.transaction)
     def transaction(self) -> Transaction:
         return Transaction(self._worker.call(self._aio.transaction), self)
-
-    @property
-    def sent_bytes(self) -> int:
-        """The compressed size of all batches sent so far. A retried batch counts again."""
-        return self._aio.sent_bytes
-
-    @property
-    def last_error(self) -> ClientError | None:
-        """The error that currently delays buffered records, or None if none is known.
-
-        The producer keeps retrying until the records are stored or `delivery_timeout_ms` ends.
-        """
-        return self._worker.call(lambda: self._aio.last_error)
 
     def send_nowait(
         self,
@@ -636,7 +467,7 @@ class Producer(_Blocking, aio=aio_producer.Producer):
                 self._worker.close()
 
 
-class Transaction:
+class Transaction(wrappers.TransactionWrappers):
     """Records and consumer group offsets that count together or not at all.
 
     Get one from `Producer.transaction`, and use it once as a context manager. Leaving the block
@@ -656,8 +487,6 @@ class Transaction:
     def __init__(self, aio: aio_transaction.Transaction, producer: Producer) -> None:
         self._aio, self._producer = aio, producer
         self._worker = producer._worker  # noqa: SLF001  # of this module
-
-    resolve = _waits(aio_transaction.Transaction.resolve)
 
     @property
     def outcome(self) -> Outcome:
@@ -759,7 +588,7 @@ class Pipeline:
         return None
 
 
-class Queue(_Blocking, aio=aio_queue.Queue):
+class Queue(_Blocking, wrappers.QueueWrappers, aio=aio_queue.Queue):
     """Sends messages to a queue, and receives and settles them, with blocking calls.
 
     A received message is leased: it stays hidden from other workers until it is settled or its
@@ -780,30 +609,12 @@ class Queue(_Blocking, aio=aio_queue.Queue):
         self._worker.ends_by(self, self._aio.close)
         self.name = self._aio.name
 
-    send = _waits(aio_queue.Queue.send)
-    ack = _waits(aio_queue.Queue.ack)
-    nack = _waits(aio_queue.Queue.nack)
-    reject = _waits(aio_queue.Queue.reject)
-    release = _waits(aio_queue.Queue.release)
-    extend = _waits(aio_queue.Queue.extend)
-
-    @documented_as(aio_queue.Queue.ack_nowait)
-    def ack_nowait(self, messages: aio_queue.Messages) -> None:
-        async def hand_over() -> None:
-            self._aio.ack_nowait(messages)
-
-        self._worker.run(hand_over())
-
     @_like(aio_queue.Queue.receive)
     def receive(self, *args: Any, **kwargs: Any) -> list[Message[bool]]:
         messages: list[Message[Any]] = self._worker.run(self._aio.receive(*args, **kwargs))
         for each in messages:
             each.queue = self
         return messages
-
-    @documented_as(aio_queue.Queue.traced)
-    def traced(self, message: Message[Any]) -> AbstractContextManager[None]:
-        return self._aio.traced(message)
 
     def __iter__(self) -> Iterator[Message[bool]]:
         """Yield messages one by one, forever."""
@@ -882,7 +693,7 @@ class Queue(_Blocking, aio=aio_queue.Queue):
         return [self._aio]
 
 
-class Reading:
+class Reading(wrappers.ReadingWrappers):
     """A bounded range of records, which you can iterate over or convert to Apache Arrow.
 
     Get one from `Client.read` or `Client.read_splits`, and iterate over it once. The records of
@@ -900,16 +711,6 @@ class Reading:
     def __init__(self, aio: aio_reading.Reading, client: Client) -> None:
         self._aio, self._client = aio, client
         self._worker = client._worker  # noqa: SLF001  # of this module
-
-    to_arrow = _waits(aio_reading.Reading.to_arrow)
-    json_schema = _waits(aio_reading.Reading.json_schema)
-    value_schema = _waits(aio_reading.Reading.value_schema)
-    splits = _waits(aio_reading.Reading.splits)
-
-    @property
-    def progress(self) -> aio_reading.ReadingProgress:
-        """The current progress. Any thread may read it."""
-        return self._aio.progress
 
     def __iter__(self) -> Iterator[ConsumerRecord]:
         """Yield the records one by one. This raises the same errors as `batches`."""
@@ -943,7 +744,7 @@ class Reading:
                 self._worker.run(end())
 
 
-class Table(_Blocking, Mapping[Any, Any], aio=aio_table.Table):
+class Table(_Blocking, wrappers.TableWrappers, Mapping[Any, Any], aio=aio_table.Table):
     """A read-only mapping with the latest value of each key of a compacted topic.
 
     The table keeps all keys and values in memory, and follows the topic in the background. A record
@@ -970,8 +771,6 @@ class Table(_Blocking, Mapping[Any, Any], aio=aio_table.Table):
             self._close(None)
             raise
 
-    catch_up = _waits(aio_table.Table.catch_up)
-
     @property
     def _local(self) -> aio_table.Table:
         """The asyncio table, for reads in the caller's thread.
@@ -997,41 +796,9 @@ class Table(_Blocking, Mapping[Any, Any], aio=aio_table.Table):
     def __repr__(self) -> str:
         return repr(self._aio)
 
-    @documented_as(aio_table.Table.copy)
-    def copy(self) -> dict[Any, Any]:
-        return self._local.copy()
-
-    @documented_as(aio_table.Table.items)
-    def items(self) -> ItemsView[Any, Any]:
-        return self._local.items()
-
-    @documented_as(aio_table.Table.values)
-    def values(self) -> ValuesView[Any]:
-        return self._local.values()
-
     @documented_as(aio_table.Table.watch)
     def watch(self, key: Hashable = EVERY_KEY) -> TableWatch:
         return TableWatch(self._worker.call(partial(self._aio.watch, key)), self)
-
-    @property
-    def staleness_ms(self) -> float:
-        """The table reflects every record that was acknowledged more than this long ago."""
-        return self._worker.call(lambda: self._aio.staleness_ms)
-
-    @property
-    def last_error(self) -> ClientError | None:
-        """The error that keeps the table from catching up, or None if none is known."""
-        return self._local.last_error
-
-    @property
-    def size_bytes(self) -> int:
-        """The size that counts towards `max_bytes`."""
-        return self._local.size_bytes
-
-    @property
-    def ignored_records(self) -> int:
-        """The number of records that had no key, or a key that the deserializer refused."""
-        return self._local.ignored_records
 
 
 class TableWatch:
@@ -1114,16 +881,14 @@ class SchemaDeserializer:
         return self._schema_deserializer(data)
 
 
-class Server:
+class Server(wrappers.ServerWrappers):
     """A running server, which the context manager of `Client.serve` returns."""
 
     def __init__(self, aio: request_reply.Server, worker: LoopCalls) -> None:
         self._aio, self._worker = aio, worker
 
-    wait = _waits(request_reply.Server.wait)
 
-
-class Client(_Blocking, aio=aio_client.Client):
+class Client(_Blocking, wrappers.ClientWrappers, aio=aio_client.Client):
     """The blocking entry point to a cluster, with one set of connections and settings.
 
     A client creates producers, consumers, tables, queues, admins and readings. It also schedules
@@ -1169,9 +934,6 @@ class Client(_Blocking, aio=aio_client.Client):
         self._aio._share_sending(queue._aio, options)  # noqa: SLF001
         return queue
 
-    request = _waits(aio_client.Client.request)
-    request_many = _waits(aio_client.Client.request_many)
-
     @contextmanager
     def serve(
         self,
@@ -1215,17 +977,9 @@ class Client(_Blocking, aio=aio_client.Client):
     def admin(self) -> Admin:
         return self._own(Admin, {})
 
-    serializer = _waits(aio_client.Client.serializer)
-
     @documented_as(aio_client.Client.deserializer)
     def deserializer(self, into: Any = None) -> SchemaDeserializer:
         return SchemaDeserializer(self._worker.call(partial(self._aio.deserializer, into)), self)
-
-    schedule = _waits(aio_client.Client.schedule)
-    try_schedule = _waits(aio_client.Client.try_schedule)
-    list_scheduled = _waits(aio_client.Client.list_scheduled)
-    cancel_scheduled = _waits(aio_client.Client.cancel_scheduled)
-    reschedule = _waits(aio_client.Client.reschedule)
 
     @_like(aio_client.Client.read)  # type: ignore[arg-type]  # `self` may be in **options
     def read(self, *args: Any, **kwargs: Any) -> Reading:

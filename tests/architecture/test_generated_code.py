@@ -1,4 +1,4 @@
-"""Generated Python is what the generator makes of proto/ today."""
+"""Generated Python is what the generators make of their sources today."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from contract import mapping
+from contract import blocking_client, mapping
 
 ROOT = Path(__file__).parents[2]
 
@@ -44,6 +44,11 @@ def test_generated_code_is_fresh(tmp_path: Path) -> None:
 def test_the_functions_between_dataclasses_and_messages_are_fresh() -> None:
     """`python -m contract.mapping` would change nothing."""
     assert [str(path) for path, text in mapping.modules().items() if path.read_text() != text] == []
+
+
+def test_the_wrappers_of_the_blocking_client_are_fresh() -> None:
+    """`make blocking-client` would change nothing; else run it and commit the output."""
+    assert blocking_client.GENERATED.read_text() == blocking_client.module_text()
 
 
 def test_every_field_has_a_comment() -> None:

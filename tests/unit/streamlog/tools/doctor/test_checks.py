@@ -52,7 +52,7 @@ def found(**changes):
 
 
 def test_the_manual_lists_every_check_in_its_order():
-    page = (Path(__file__).parents[5] / "docs/operators/doctor.md").read_text()
+    page = (Path(__file__).parents[5] / "docs/reference/doctor.md").read_text()
     rows = re.findall(r"^\| `(\w+)` \| (critical|warning|notice) \|", page, re.MULTILINE)
     assert rows == [(check.name, check.severity) for check in CHECKS]
 

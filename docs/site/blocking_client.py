@@ -1,9 +1,7 @@
 """A Griffe extension that shows the real signatures and docstrings of the blocking client.
 
-`streamlog.client.sync` wraps most methods of the asyncio client at run time. Griffe reads only the
-source, so it would show those methods as attributes, or with `*args, **kwargs`. It would also miss
-the docstrings that are copied at run time. It would also miss
-the docstrings that the blocking client derives from the asyncio client.
+Griffe reads only the source. It would show some handwritten wrappers of `streamlog.client.sync` with
+`*args, **kwargs`, and would miss the docstrings that they take from the asyncio client at run time.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Derives an Avro schema or a JSON Schema from a shape.
 
 The same class always gives the same text, so a restarted program registers no new version.
-docs/developers/schemas-in-python.md has the table of types.
+docs/reference/python-schemas.md has the table of types.
 """
 
 from __future__ import annotations

@@ -9,5 +9,5 @@
   `authorized_operations`.
 - `throttle` applies quotas, and uses `look_ahead` to notice waiting heartbeats.
 
-docs/developers/kafka.md explains the design.
+ADR 30 explains the design, and docs/reference/kafka-compatibility.md lists the differences from Kafka.
 """

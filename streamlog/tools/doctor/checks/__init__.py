@@ -1,7 +1,7 @@
 """Decides what is wrong with a cluster, by a table of checks that are pure functions of `Facts`.
 
 To add a check, write its function in this package, and add a row to `CHECKS` and to the table in
-docs/operators/doctor.md. Each command that it prints, also inside a sentence, needs a test that runs
+docs/reference/doctor.md. Each command that it prints, also inside a sentence, needs a test that runs
 the command and asserts its effect. Mark that test with `@proves("check_name", "group reset")` from
 tests/support/doctor_commands.py. A command without such a test fails the test suite.
 """
@@ -37,7 +37,7 @@ FINDINGS_PER_CHECK_MAX: Final = 5
 
 @dataclass(frozen=True, slots=True)
 class Check:
-    """One check of the doctor. Each has a row in the table in docs/operators/doctor.md."""
+    """One check of the doctor. Each has a row in the table in docs/reference/doctor.md."""
 
     severity: Severity
     find: Callable[[Facts], Iterable[Symptom]]

@@ -1,6 +1,6 @@
 """Shows a queue's messages by sequence number, without delivering them.
 
-The host looks at one page for each call, so a search through a long backlog holds up no consumer.
+The queue's host reads one page for each call, so a search through a long backlog delays no consumer.
 """
 
 from __future__ import annotations
@@ -17,13 +17,13 @@ from streamlog.model.messaging.values import to_bytes
 
 BROWSE_MESSAGES_MAX: Final = 250
 BROWSE_BYTES: Final = 1 << 20
-"""A result gets no further page once it has this size."""
+"""The size of a result at which no further page of messages is added to it."""
 
 
 async def browse(
     session: Definitions, name: str, from_number: int, count: int, group_id: str | None = None
 ) -> list[Browsed]:
-    """Return up to `count` messages from a sequence number on, including those that consumers have.
+    """Return up to `count` messages from a sequence number on, including unacknowledged ones.
 
     The result is empty only if the queue has no such message. Raises StreamlogError.
     """

@@ -38,7 +38,7 @@ from streamlog.v1.record_pb2 import Record
 
 
 class Got(NamedTuple):
-    """A single message that a client has asked for."""
+    """A message that a client has fetched without a consumer, as with AMQP's basic.get."""
 
     number: int
     record: Record
@@ -47,13 +47,15 @@ class Got(NamedTuple):
 
 
 class _Origin(NamedTuple):
+    """The link and the consumer of an unsettled delivery, and the deadline for its settlement."""
+
     link: Link
     consumer: Subscription | None
     due_ms: float
 
 
 class Channel:
-    """An ordered stream of publishes and deliveries. Its methods raise StreamlogError."""
+    """One client channel, with a publisher, consumers and unsettled deliveries. Raises StreamlogError."""
 
     def __init__(
         self, session: Definitions, flow: Flow, siblings: dict[Channel, None], listener: Listener
@@ -63,8 +65,9 @@ class Channel:
         self.publisher = Publisher(session, flow, listener.confirmed)
         self.consumers: dict[Subscription, None] = {}
         self.unsettled: dict[int, tuple[bytes, _Origin]] = {}
+        """The receipt and the origin of each unsettled delivery, by its delivery number."""
         self.on_settled: dict[int, Callable[[], None]] = {}
-        """The function that ends the lock of each locked delivery."""
+        """For each locked delivery, the callback that releases its lock when it is settled."""
         self.is_closed = False
         self._prefetch, self._delivered = UNSETTLED_MAX, 0
         self._unflushed: dict[Link, None] = {}
@@ -80,7 +83,7 @@ class Channel:
         self.review_credit()
 
     def review_credit(self) -> None:
-        """Work out again how many messages each consumer may get."""
+        """Pass waiting messages to the consumers, and recalculate each consumer's credit."""
         for each in list(self.consumers):
             self.hand_over(each)
             each.link.renew_credit(each)
@@ -110,7 +113,7 @@ class Channel:
         told.keeps_groups, told.session_token = keeps_groups, session_token
         consumer = Subscription(self, core.destinations.link(queue), tag, told, auto_ack=auto_ack)
         consumer.timeout_ms, link = timeout_ms or consumer.timeout_ms, consumer.link
-        if has_positions:  # Its deliveries have locks instead of a timeout.
+        if has_positions:  # Such a consumer's deliveries have locks instead of a timeout.
             told.has_positions, consumer.timeout_ms = True, UNLIMITED
         try:
             await link.subscribe(consumer)
@@ -126,6 +129,7 @@ class Channel:
         return consumer
 
     def _reply_queue(self, *, auto_ack: bool) -> Queue:
+        """Create this channel's queue for direct replies (`amq.rabbitmq.reply-to`)."""
         if not auto_ack or self.publisher.reply_queue:
             why = "reply consumer already set" if auto_ack else "reply consumer cannot acknowledge"
             raise StreamlogError(Reason.INVALID_REQUEST, why)
@@ -136,7 +140,7 @@ class Channel:
         return self._core.hosts.reply_queues.setdefault(name, queue)
 
     async def cancel(self, consumer: Subscription) -> None:
-        """End a consumer after the deliveries that are under way. They stay unsettled."""
+        """Cancel a consumer once its in-flight deliveries have arrived. They stay unsettled."""
         consumer.is_running = False
         consumer.link.renew_credit(consumer)
         await self._flush(consumer.link)
@@ -144,7 +148,7 @@ class Channel:
         await self._flush(consumer.link)
 
     def forget(self, consumer: Subscription) -> None:
-        """End a consumer at once."""
+        """Remove a consumer at once, and return the messages that it has not delivered yet."""
         if consumer in self.consumers:
             del self.consumers[consumer]
             self._core.consumers.give(self.session.guard.user)
@@ -196,7 +200,10 @@ class Channel:
         return next(iter(await self.get_many(name, 1, auto_ack=auto_ack)), None)
 
     async def get_many(self, name: str, count: int, *, auto_ack: bool = False) -> list[Got]:
-        """Take up to `count` messages, and about a mebibyte. Several need cluster version 16."""
+        """Take up to `count` messages, and about 1 MiB at most.
+
+        More than one needs cluster version 16.
+        """
         if len(self.unsettled) >= UNSETTLED_MAX:
             why = f"the channel has reached its limit of {UNSETTLED_MAX:,} unacknowledged messages"
             raise StreamlogError(Reason.INVALID_REQUEST, why)
@@ -219,12 +226,14 @@ class Channel:
         return got
 
     def _check_reader(self, link: Link) -> None:
+        """Raise StreamlogError if the channel or link has ended, or the user may not read the queue."""
         guard, queue = self.session.guard, link.queue
         if self.is_closed or link.failure:
             raise link.failure or StreamlogError(Reason.INVALID_REQUEST, "the channel is closed")
         if queue.queue_id:
             guard.check("take from", QUEUE, queue.name)
-            if guard.user and queue.name.startswith(names.OWN_PREFIX):  # It has no ACL to revoke.
+            if guard.user and queue.name.startswith(names.OWN_PREFIX):
+                # Such a queue has no ACL of its own, so check the permission on what it is bound to.
                 for to in self._core.mirror.topology.bindings_to(queue.vhost, queue.name):
                     guard.check("take from", *source_of(to.source, to.key))
         elif not queue.node:
@@ -235,6 +244,7 @@ class Channel:
     def _number(
         self, link: Link, consumer: Subscription | None, receipts: list[bytes], *, auto_ack: bool
     ) -> int:
+        """Number new deliveries, track or auto-acknowledge them, and return the first number."""
         first, self._delivered = self._delivered + 1, self._delivered + len(receipts)
         self._core.destinations.counters["delivered"] += len(receipts)
         if auto_ack:
@@ -254,7 +264,7 @@ class Channel:
         return list(takewhile(last.__ge__, self.unsettled))
 
     def receipts_of(self, numbers: Iterable[int]) -> dict[Link, list[bytes]]:
-        """Return the receipts of those of these deliveries that are unsettled."""
+        """Return the receipts of the given deliveries by link, leaving out the settled ones."""
         receipts: dict[Link, list[bytes]] = {}
         for receipt, origin in filter(None, map(self.unsettled.get, numbers)):
             receipts.setdefault(origin.link, []).append(receipt)
@@ -284,11 +294,11 @@ class Channel:
         usual = "requeued" if outcome == "returned" else outcome
         link.settle(receipts, outcome if self.accepts_returns(link) else usual)
         self._unflushed[link] = None
-        if outcome != "rejected":  # The host counts those, with the other dead messages.
+        if outcome != "rejected":  # The host counts rejections with the other dead messages.
             self._core.destinations.counters[usual] += len(receipts)
 
     def accepts_returns(self, link: Link) -> bool:
-        """Return whether a queue has the outcome "returned". Any other takes it for "requeued"."""
+        """Return whether a queue supports the outcome "returned". If not, "requeued" is sent instead."""
         return bool(link.options.retry_type) and self._core.view.has_version(DELAYED_RETRIES)
 
     async def flush(self) -> None:
@@ -311,7 +321,7 @@ class Channel:
             if response.is_sealed:
                 await delete_sealed(self._core.mirror, link.queue, response.fence)
 
-    # The end.
+    # Closing.
 
     def close(self) -> None:
         """Cancel the consumers and return their messages. `flush` waits until that is done."""
@@ -322,7 +332,7 @@ class Channel:
         self.settle(list(self.unsettled), "requeued")
 
     def fail(self, error: StreamlogError) -> None:
-        """Close the channel, and tell the adapter why."""
+        """Close the channel, and report the error to the protocol adapter."""
         if not self.is_closed:
             self.close()
             self.listener.failed(error)

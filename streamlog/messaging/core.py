@@ -49,7 +49,7 @@ CONSUMERS_MAX: Final = 100_000
 
 
 class Core:
-    """The shared parts. `streamlog.messaging.messaging` starts and stops them."""
+    """The parts of the messaging core that all sessions of a node share. `Messaging` runs them."""
 
     def __init__(
         self,
@@ -117,11 +117,17 @@ class Core:
         self.consumers = Shares(CONSUMERS_MAX)
 
     async def current(self) -> Topology:
-        """Return the current catalog, which is created on first use. Raises StreamlogError."""
+        """Return an up-to-date copy of the catalog, which is created on first use.
+
+        Raises StreamlogError.
+        """
         self.require_version("exchanges and their queues", MESSAGING)
         return await self.mirror.current()
 
     def require_version(self, what: str, needed: int) -> None:
-        """Raise UNSUPPORTED_VERSION unless the cluster has the version that these things need."""
+        """Raise UNSUPPORTED_VERSION unless the cluster version is `needed` or higher.
+
+        `what` names the feature in the error.
+        """
         assert self.view.state is not None
         require_version(self.view, what, needed)

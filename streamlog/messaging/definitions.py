@@ -53,9 +53,10 @@ from streamlog.partitions.leader_calls import unavailable
 from streamlog.queues.topics import require_topics
 
 COUNT_S: Final = 10.0
-"""A queue that does not answer in this time is deleted without counting its messages."""
+"""How long a deletion waits for a queue's message count. After that, it proceeds without the count."""
 
 _Use = tuple[str, str, str]
+"""A verb, a kind of resource and a name, for which a permission is checked."""
 
 
 class QueueCounts(NamedTuple):
@@ -67,7 +68,10 @@ class QueueCounts(NamedTuple):
 
 
 class Definitions:
-    """The operations of both clients and operators. Only a session has an `id` other than 0."""
+    """The operations on one virtual host's exchanges, queues and bindings, for a client or an operator.
+
+    `id` is 0 for an operator. A client's `Session` has a random one.
+    """
 
     id = 0
 
@@ -116,7 +120,7 @@ class Definitions:
         is_new = await self._change(catalog.ACTION_DECLARE, exchange)
         delays = self.core.mirror.topology.queues.get((self.vhost, names.forwarder_name(name)))
         if delays is not None:
-            await self._count(delays)  # Its topic exists afterwards.
+            await self._count(delays)  # This makes the host create the delay queue's topic.
         return is_new
 
     async def check_exchange(self, name: str) -> None:
@@ -184,7 +188,7 @@ class Definitions:
             try:
                 return await self._count(known)
             except StreamlogError as error:
-                if is_new and not is_temporary(error):  # Its topic cannot be created.
+                if is_new and not is_temporary(error):  # The queue's topic cannot be created.
                     await mirror.execute(catalog.ACTION_DELETE, new)
                 raise
 
@@ -242,7 +246,7 @@ class Definitions:
         return sealed.messages
 
     async def find(self, name: str, verb: str, *, may_be_native: bool = False) -> Queue:
-        """Return a queue that the caller may use in this way."""
+        """Return a queue, after checking the caller's permission for a verb such as "take from"."""
         if not (may_be_native and name.startswith(names.NATIVE_PREFIX)):
             return self._usable(await self._begin((verb, QUEUE, name)), name)
         native = name.removeprefix(names.NATIVE_PREFIX)
@@ -253,6 +257,7 @@ class Definitions:
         return Queue(names.DEFAULT_VHOST, name)
 
     def _usable(self, topology: Topology, name: str) -> Queue:
+        """Return a queue. Raises UNKNOWN_QUEUE, or QUEUE_LOCKED if it is exclusive to another session."""
         queue = topology.require_queue(self.vhost, name)
         if queue.session not in (0, self.id):
             raise locked(queue)
@@ -267,7 +272,7 @@ class Definitions:
     async def bind(
         self, source: str, kind: str, destination: str, key: str, arguments: Table | None = None
     ) -> bool:
-        """Bind a QUEUE, an EXCHANGE or a TOPIC to an exchange, and return whether that is new.
+        """Bind a QUEUE, an EXCHANGE or a TOPIC to an exchange, and return whether the binding is new.
 
         A source or a destination with TOPIC_PREFIX names a topic.
         """
@@ -286,13 +291,16 @@ class Definitions:
     async def unbind(
         self, source: str, kind: str, destination: str, key: str, arguments: Table | None = None
     ) -> bool:
-        """Undo `bind`, and return whether the binding existed."""
+        """Delete a binding, and return whether it existed."""
         entry, _ = await self._binding(source, kind, destination, key, arguments)
         known = self.core.mirror.topology.entries.get(key_of(entry), entry)
         return await self._change(catalog.ACTION_DELETE, known)
 
     async def bindings(self, exchange: str, queue: str) -> list[Binding]:
-        """Return the bindings from an exchange to a queue that the caller may look at."""
+        """Return the bindings from an exchange to a queue.
+
+        The caller must be allowed to see the queue.
+        """
         await self.find(queue, "look at")
         found = self.core.mirror.topology.bindings_to(self.vhost, queue)
         return sorted(each for each in found if each.source == exchange)
@@ -300,7 +308,11 @@ class Definitions:
     async def _binding(
         self, source: str, kind: str, destination: str, key: str, arguments: Table | None
     ) -> tuple[Binding | Queue, list[_Use]]:
-        """Check a binding. One whose source is a topic is a queue that feeds the exchange."""
+        """Validate a binding, and return its catalog entry and the permissions that it needs.
+
+        If the source is a topic, the entry is an internal queue that forwards the topic to the
+        exchange.
+        """
         names.check_name("binding key", key)
         if destination.startswith(names.TOPIC_PREFIX):
             kind, destination = TOPIC, destination.removeprefix(names.TOPIC_PREFIX)
@@ -333,7 +345,7 @@ class Definitions:
     # The steps that all operations share.
 
     async def _begin(self, *uses: _Use) -> Topology:
-        """Check names, the quota and permissions, and return a current catalog."""
+        """Check the names, the call quota and the permissions, and return an up-to-date catalog."""
         for _, kind, name in uses:
             names.check_name(kind, name)
             if kind == QUEUE:
@@ -344,6 +356,7 @@ class Definitions:
         return await self.core.current()
 
     async def _change(self, action: catalog.Action, entry: Entry) -> bool:
+        """Run and audit a catalog command within the quota, and return whether it had an effect."""
         verb = "Declare" if action == catalog.ACTION_DECLARE else "Delete"
         if (
             action == catalog.ACTION_DECLARE
@@ -362,7 +375,7 @@ class Definitions:
         return has_changed
 
     async def _adopt(self, known: Queue | Binding, uses: Sequence[_Use]) -> None:
-        """Make the caller an entry's owner if its owner has lost a permission that it needs."""
+        """Make the caller an entry's owner if the present owner has lost a needed permission."""
         with suppress(StreamlogError):
             for each in uses:
                 check_owner(self.core.view, known, *each)
@@ -373,12 +386,13 @@ class Definitions:
 
 
 def _feeding(kind: str, name: str) -> _Use:
-    """Return the use of passing an exchange's messages on, which may have any routing key."""
+    """Return the permission that is needed to forward messages with any routing key to a destination."""
     is_by_key = (kind, name) == (EXCHANGE, names.TOPIC_EXCHANGE)
     return ("send to", PATTERN, "#") if is_by_key else ("send to", kind, name)
 
 
 async def _again_if_deleted(attempt: Callable[[], Awaitable[QueueCounts]]) -> QueueCounts:
+    """Run an attempt to declare a queue, and turn a concurrent deletion into a retriable error."""
     try:
         return await attempt()
     except StreamlogError as error:

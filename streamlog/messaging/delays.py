@@ -1,7 +1,8 @@
 """Routes a user's delayed messages when they are due, each from its own exchange.
 
-They share one queue, so a message must never wait in it. One that a destination cannot take now, or
-that its user may not send now, is delayed again for that destination alone.
+All delayed messages of a user share one queue, so a message must never block it. If a destination
+cannot take a message now, or its user may not send it now, it is delayed again for that destination
+alone.
 """
 
 from __future__ import annotations
@@ -24,20 +25,22 @@ from streamlog.model.messaging.names import TOPIC_EXCHANGE
 from streamlog.v1.record_pb2 import Record
 
 ONLY_HEADER: Final = "streamlog.retry_for"
-"""It names the one destination that still lacks a message, as KIND:NAME."""
+"""The header that names the only destination for which a message is retried, as KIND:NAME."""
 FIRST_PAUSE_MS: Final = 1_000
 PAUSE_MS_MAX: Final = 300_000
 """The first and the longest pause before a retry. Each pause is twice the one before."""
 
 
 class _Due(NamedTuple):
+    """A delayed message that is due, with the pause that would precede its next attempt."""
+
     message: Envelope
     body: bytes
     pause_ms: int
 
     @classmethod
     def of(cls, record: Record) -> tuple[_Due, object]:
-        """Return a record's message without the marks of its delay, and its only destination."""
+        """Return a record's message without its delay, and the only destination to retry, if any."""
         message = Envelope.of(record)
         waited_ms = message.properties.pop("delay_ms", 0)
         message.properties.pop("retain", None)
@@ -46,6 +49,7 @@ class _Due(NamedTuple):
         return cls(message, record.value, pause_ms), only
 
     def delayed_for(self, to: Binding) -> bytes:
+        """Return the serialized record that schedules another attempt for one destination."""
         headers = {**(self.message.headers or {}), ONLY_HEADER: to.destination_label}
         properties = {**self.message.properties, "delay_ms": self.pause_ms}
         return replace(self.message, properties=properties, headers=headers).record(self.body)
@@ -61,7 +65,7 @@ async def send_due(
 ) -> list[bytes]:
     """Try once to store the messages, and return the records that must be delayed again.
 
-    `on_retry` gets the reason and the pause in milliseconds for each of those.
+    `on_retry` gets the reason and the pause in milliseconds for each such record.
     """
     parcels, again = dict[Binding, list[_Due]](), list[bytes]()
 

@@ -1,4 +1,4 @@
-"""Keeps one node's outlets, and accounts for the messages that are on their way through them."""
+"""Keeps one node's writers to queues and topics, and accounts for the messages not yet stored."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ from streamlog.queues.queues import Queues
 from streamlog.serving.budget import ByteBudget
 
 UNSTORED_BYTES_MAX: Final = 128 << 20
-"""Publishers wait while a node has this many bytes of messages that are not stored yet."""
+"""The most bytes of published messages that a node has not stored yet. At the limit, publishers wait."""
 MESSAGE_OVERHEAD_BYTES: Final = 200
 REFUSING_MS: Final = 600_000
 """How long a refusal is remembered. It exceeds the longest pause of common clients between attempts."""
@@ -54,12 +54,12 @@ _LOG = logging.getLogger(__name__)
 
 
 def place_of(to: Binding) -> tuple[str, str, str]:
-    """Return what all bindings with the same destination have in common."""
+    """Return a key that is equal for all bindings with the same destination."""
     return to.kind, "" if to.kind == TOPIC else to.vhost, to.destination
 
 
 class Destinations:
-    """Creates outlets when they are needed, and discards the idle ones."""
+    """One node's writers, one for each destination. They are created on demand and dropped when idle."""
 
     def __init__(
         self,
@@ -113,7 +113,10 @@ class Destinations:
         user: str,
         done: Callable[[Refusals], None],
     ) -> int:
-        """Store records in a binding's destination, and return the memory that they count as."""
+        """Begin to store records in a binding's destination, and call `done` with any refusals.
+
+        Return the number of bytes that the records are charged as until then.
+        """
         size_bytes = sum(map(len, records)) + MESSAGE_OVERHEAD_BYTES * len(records)
 
         def stored(refusals: Refusals) -> None:
@@ -131,7 +134,10 @@ class Destinations:
         return size_bytes
 
     async def store(self, to: Binding, records: Sequence[bytes], user: str) -> Refusals:
-        """Do what `put` does, and wait for the refusals. A cancellation does not stop the storing."""
+        """Store records in a binding's destination, and return the refusals.
+
+        Cancelling the call does not stop the storing.
+        """
         answers: asyncio.Queue[Refusals] = asyncio.Queue()
         self.put(to, records, user, answers.put_nowait)
         return await answers.get()
@@ -157,7 +163,7 @@ class Destinations:
         )
 
     def outlet(self, to: Binding) -> Outlet[bytes]:
-        """Return the outlet of a destination. Use it before the next `await`."""
+        """Return the writer for a destination. Use it before the next `await`, or it may be discarded."""
         name = to.destination
         if to.kind == QUEUE:
             queue = self._mirror.topology.queues.get((to.vhost, name))
@@ -167,7 +173,10 @@ class Destinations:
         return self._others[key]
 
     def stream_outlet(self, stream: Stream) -> StreamOutlet:
-        """Return the outlet of a stream. Use it before the next `await`."""
+        """Return the writer for a Redis stream.
+
+        Use it before the next `await`, or it may be discarded.
+        """
         if (key := ("stream", "", stream.topic.name)) not in self._others:
             parts = self._node.sending, self._stream_epochs, self._clock
             self._others[key] = StreamOutlet(stream, *parts)
@@ -183,7 +192,7 @@ class Destinations:
         return DelayOutlet(names.stored_name(to.vhost, name), sending, self._queues, self._random)
 
     def discard_idle(self) -> None:
-        """Forget the outlets that nobody uses at the moment, and old refusals."""
+        """Discard the idle writers and links, and forget old refusals."""
         since_ms = self._clock.monotonic_ms() - REFUSING_MS
         self.refusing = {key: at_ms for key, at_ms in self.refusing.items() if at_ms > since_ms}
         self._others = {key: each for key, each in self._others.items() if not each.is_idle}
@@ -191,6 +200,7 @@ class Destinations:
             self._links.pop(key).end(StreamlogError(Reason.UNKNOWN_QUEUE, "the link was idle"))
 
     async def _connect(self, queue: Queue) -> tuple[Wire, int]:
+        """Return the transport to a queue's host, and this node's member id. Raises StreamlogError."""
         if queue.queue_id:
             known = self._mirror.topology.queues.get(queue.key)
             exists = known is not None and known.queue_id == queue.queue_id
@@ -207,6 +217,7 @@ class Destinations:
         return self._wires.to(node_id), self._mirror.caller.member
 
     def _follow(self, old: Entry | None, new: Entry | None) -> None:
+        """End the link to a queue that was deleted or replaced."""
         if not isinstance(old, Queue):
             return
         still_exists = isinstance(new, Queue) and new.identity == old.identity

@@ -1,8 +1,8 @@
 """Gives the clients of STOMP and JMS queues and topics, which they use without declaring anything.
 
 A subscription to a topic or an exchange is a queue with one binding. That queue belongs to its user,
-who needs an ACL only to create a stored one, because that takes a partition and disk space.
-The methods raise StreamlogError.
+who needs an ACL only to create a stored queue, because that takes a partition and disk space. The
+methods raise StreamlogError.
 """
 
 from __future__ import annotations
@@ -36,7 +36,10 @@ _SPECIAL: Final = re.compile(
 
 
 class Interest(NamedTuple):
-    """The kind of subscription that a client wants. Only one with a name can be durable or shared."""
+    """The kind of topic subscription that a client asks for.
+
+    Only a named one can be durable or shared.
+    """
 
     name: str = ""
     client_id: str = ""
@@ -45,11 +48,11 @@ class Interest(NamedTuple):
     is_shared: bool = False
     selector: str = ""
     not_from: str = ""
-    """Messages with this `client_id` are left out."""
+    """The `client_id` whose messages are left out, as with noLocal in JMS."""
 
 
 class Endpoints:
-    """The destinations of one session."""
+    """One session's queues and topic subscriptions, which are declared implicitly on first use."""
 
     def __init__(self, session: Definitions) -> None:
         session.core.require_version("STOMP and AMQP 1.0 clients", DEVICES)
@@ -85,7 +88,7 @@ class Endpoints:
             await self._create_delays()
 
     def require(self, address: Address) -> None:
-        """Raise UNKNOWN_QUEUE if an address names a missing queue that is not one for replies."""
+        """Raise UNKNOWN_QUEUE if an address names a missing queue, unless that is a reply queue."""
         exchange, key, _ = address
         if not (
             exchange
@@ -123,7 +126,10 @@ class Endpoints:
         return (await self._session.create_queue(self._new(name, is_exclusive=True))).name
 
     async def claim(self, client_id: str) -> None:
-        """Raise QUEUE_LOCKED if another session of the user has claimed this client id."""
+        """Reserve a client id for this session.
+
+        Raises QUEUE_LOCKED if another session of the user has it.
+        """
         name = names.own_queue_name(self._guard.user, "client", client_id)
         await self._session.create_queue(self._new(name, is_exclusive=True))
 
@@ -139,7 +145,9 @@ class Endpoints:
         auto_ack: bool = False,
         arguments: Table | None = None,
     ) -> Subscription:
-        """Consume a queue, or subscribe to a topic or an exchange. The consumer keeps message groups.
+        """Consume a queue, or subscribe to a topic or an exchange.
+
+        Message groups stick to their consumer.
 
         The arguments are those of the consumer, and of its queue if that is new.
         """
@@ -181,13 +189,17 @@ class Endpoints:
     async def _plan(
         self, address: Address, interest: Interest, arguments: Table | None
     ) -> tuple[Queue, Table]:
-        """Return a subscription's queue and its binding's arguments, and delete one that differs."""
+        """Return the queue and the binding arguments for a subscription.
+
+        An existing subscription of the same name is deleted if its topic or selector differs.
+        """
         self._mirror.topology.require_exchange(self._vhost, address.exchange)
         wishes = {SELECTOR: interest.selector.strip(), NO_LOCAL: interest.not_from}
         condition: Table = {name: value for name, value in wishes.items() if value}
         binding_condition(text := arguments_text(condition))
         is_named = interest.is_durable or interest.is_shared
-        if interest.is_shared and not interest.is_durable:  # It may never get its first consumer.
+        if interest.is_shared and not interest.is_durable:
+            # The queue must expire even if it never gets a consumer.
             arguments = {"x-expires": 60_000, **(arguments or {})}
         if queue_options(arguments_text(arguments)).dead_letter_exchange is not None:
             why = "a subscription cannot have x-dead-letter-exchange; bind a queue that has it instead"

@@ -12,9 +12,9 @@ from streamlog.model.access.rules import Usage
 from streamlog.model.errors import Reason, StreamlogError
 
 SESSION_BYTES_MAX: Final = 2 << 20
-"""A connection is not read while this much of what it has published is not stored yet."""
+"""The most bytes that a connection may have published but not stored. At the limit, it is not read."""
 STALLED_MS: Final = 12_000
-"""Nor is it read once none of its waiting messages was stored for this long, as with a full disk.
+"""A connection is not read once none of its messages was stored for this long, as with a full disk.
 
 The time is longer than the wait for the transient queues of a dead node.
 """
@@ -56,7 +56,10 @@ class Flow:
             self.blocked_since_ms = None
 
     def count_unstored(self, added_bytes: int) -> None:
-        """Count messages that were sent to their destinations, or with a minus those that are stored."""
+        """Add to the bytes that are sent but not stored yet.
+
+        Pass a negative number once they are stored.
+        """
         if added_bytes < 0 or not self.unstored_bytes:
             self._progress_ms = self._core.clock.monotonic_ms()
         self.unstored_bytes += added_bytes
@@ -68,12 +71,15 @@ class Flow:
         return self.unstored_bytes < SESSION_BYTES_MAX and unstored.fits(self._guard.user)
 
     def set_writable(self, *, is_writable: bool) -> None:
-        """Pause or resume the consumers. Messages that are under way still arrive."""
+        """Pause or resume the consumers when the connection's output fills up or drains.
+
+        Messages that are in flight still arrive.
+        """
         self._is_writable = is_writable
         self._review_credit()
 
     def may_receive(self) -> bool:
-        """Return whether consumers may get more messages. If not, they are asked again later."""
+        """Return whether consumers may get more messages. If not, credit is refreshed once they may."""
         if self._throttled is None and not self._guard.is_within(Usage.FETCH):
             self._throttled = self._core.tasks.start(self._wait_for_quota(), "wait for a quota")
         return self._is_writable and self._throttled is None

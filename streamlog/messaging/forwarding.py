@@ -35,16 +35,19 @@ from streamlog.model.messaging.names import DELAY_PREFIX, TOPIC_EXCHANGE
 from streamlog.v1.record_pb2 import Record
 
 FORWARDED: Final = "forwarded"
-"""The reason why a message leaves a queue that exists only to feed an exchange."""
+"""The reason that is recorded when a message leaves an internal forwarding queue."""
 TOPICS_HEADER: Final = "streamlog.topics"
-"""It lists the topics from which a message was forwarded. It is not stored in those again."""
+"""The header that lists the topics from which a message was forwarded.
+
+It is never stored in them again.
+"""
 RETRY_S: Final = 1.0
 MISTAKE_S: Final = 900.0
-"""How long a record whose key was written as an MQTT topic is reported to operators."""
+"""How long operators are warned after a record's key was written as an MQTT topic by mistake."""
 
 
 class Forwarder:
-    """Routes and stores messages on behalf of the queues that one node hosts."""
+    """Routes and stores the dead letters and forwarded messages of the queues that one node hosts."""
 
     def __init__(
         self, view: ClusterView, mirror: Mirror, destinations: Destinations, clock: Clock
@@ -52,9 +55,9 @@ class Forwarder:
         self._view, self._mirror, self._clock = view, mirror, clock
         self._destinations, self.counters = destinations, destinations.counters
         self.mistaken_keys: set[str] = set()
-        """The stored names of the topic sources that have lately had such a record."""
+        """The stored names of the forwarding queues that lately had a key written as an MQTT topic."""
         self._retries: dict[str, tuple[float, str]] = {}
-        """Until when and why each queue of delayed messages has some that wait for a retry."""
+        """For each delay queue with messages that wait for a retry: until when, and why."""
 
     def why_retrying(self, stored_name: str) -> str:
         """Return why some due messages of this queue were delayed again, or "" if none were."""
@@ -76,10 +79,11 @@ class Forwarder:
         letters: Sequence[tuple[Record, str]],
         report: Callable[[StreamlogError], None],
     ) -> None:
-        """Return when each record, which comes with its reason, is stored or can never be stored.
+        """Route and store records, and return once each is stored or can never be stored.
 
-        It waits for a full queue or a missing topic, and tells `report` so. Raises StreamlogError if
-        nothing was sent.
+        Each record comes with the reason why it leaves its queue. This waits while a queue is full or
+        a topic is missing, and passes that error to `report`. Raises StreamlogError if nothing was
+        sent.
         """
         await asyncio.sleep(0)
         await self._destinations.changes.until(
@@ -124,7 +128,7 @@ class Forwarder:
         letters: Sequence[tuple[Record, str]],
         report: Callable[[StreamlogError], None],
     ) -> None:
-        """Store letters in their queue's own dead-letter queue, and never give one up."""
+        """Store dead letters in their queue's own dead-letter queue, and retry until all are stored."""
         options, now_ms, records = queue_options(queue.arguments), self._clock.wall_ms(), []
         to = Binding(queue.vhost, "", QUEUE, options.dead_letter_routing_key or "")
         options = options._replace(dead_letter_routing_key=None)  # The key and headers stay.
@@ -151,8 +155,9 @@ class Forwarder:
     def _routed(
         self, queue: Queue, letters: Sequence[tuple[Record, str]]
     ) -> dict[Binding, list[bytes]]:
+        """Route records with the permissions of the queue's owner, and return them by destination."""
         topology, options = self._mirror.topology, queue_options(queue.arguments)
-        queue = topology.queues.get(queue.key, queue)  # It may have another owner by now.
+        queue = topology.queues.get(queue.key, queue)  # The queue may have another owner by now.
         start = queue.forward_to or options.dead_letter_exchange or ""
         if queue.source_topic:
             check_owner(self._view, queue, "take from", TOPIC, queue.source_topic)
@@ -197,7 +202,7 @@ class Forwarder:
         return parcels
 
     def _review_key(self, queue: Queue, key: str) -> None:
-        """Take note if a key misses a binding that it would match as an MQTT topic."""
+        """Flag the queue if a key misses a binding that it would match as an MQTT topic."""
         matcher = self._mirror.topology.matchers.get((queue.vhost, TOPIC_EXCHANGE))
         if matcher is None or (name := queue.stored_name) in self.mistaken_keys:
             return

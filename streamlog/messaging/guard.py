@@ -1,9 +1,10 @@
 """Applies the cluster's permissions, quotas and audit log to the users of the messaging core.
 
-`MESSAGING_RIGHTS` in `streamlog.model.access.rules` names each use by a verb and a kind of thing.
+`MESSAGING_RIGHTS` in `streamlog.model.access.rules` names each permission by a verb and a kind of
+resource.
 
-The exchange `amq.topic` has permissions for each routing key, which are the ACLs on MQTT topics.
-A message that comes to it by way of another exchange, a queue or a topic needs no allowance for its
+The exchange `amq.topic` has permissions for each routing key, which are the ACLs on MQTT topics. A
+message that comes to it by way of another exchange, a queue or a topic needs no ACL that allows its
 key, because the route was set up with a permission for the whole exchange. Denials still apply.
 """
 
@@ -37,14 +38,14 @@ NATIVE_QUEUE: Final = "native queue"
 KEY: Final = "routing key"
 PATTERN: Final = "binding key"
 START: Final = "start of routing keys"
-"""These three kinds of thing belong to the exchange `amq.topic`."""
+"""A kind of resource of the exchange `amq.topic`, like KEY and PATTERN."""
 ALLOWED_MAX: Final = 100
-"""The most decisions that one connection caches."""
+"""The most permission checks whose results one connection caches."""
 _INTERNAL_FIELDS: Final = ("queue_id", "member", "session", "was_consumed", "owner", "owner_roles")
 
 
 def needed(vhost: str, verb: str, kind: str, name: str) -> tuple[Right, str]:
-    """Return the permission that a use needs, and the name that ACLs have for the thing."""
+    """Return the permission that a verb needs on a resource, and the resource's name in ACLs."""
     if kind == START:
         right, resource = needed(vhost, verb, KEY, name)
         return replace(right, is_pattern=True), resource
@@ -58,7 +59,7 @@ def needed(vhost: str, verb: str, kind: str, name: str) -> tuple[Right, str]:
 
 
 def check_owner(view: ClusterView, entry: Queue | Binding, verb: str, kind: str, name: str) -> None:
-    """Raise PERMISSION_DENIED unless an entry's owner may still do this."""
+    """Raise PERMISSION_DENIED unless an entry's owner may still apply a verb to a resource."""
     owner = Owner(user=entry.owner, given_roles=entry.owner_roles)
     if not _needs_no_acl(entry.owner, kind, name):
         right, resource = needed(entry.vhost, verb, kind, name)
@@ -72,7 +73,7 @@ def _known_as(kind: str, name: str) -> str:
 
 @contextmanager
 def _naming(known_as: str, right: Right, resource: str) -> Iterator[None]:
-    """Make a denial name the thing as its user knows it, as well as ACLs do."""
+    """Add the name that the user knows a resource by to a denial, beside its name in ACLs."""
     try:
         yield
     except StreamlogError as error:
@@ -84,14 +85,14 @@ def _naming(known_as: str, right: Right, resource: str) -> Iterator[None]:
 
 
 def _needs_no_acl(user: str, kind: str, name: str) -> bool:
-    """Return whether the thing is a temporary queue, or the queue of the user's own subscription."""
+    """Return whether a resource is a temporary queue, or the queue of the user's own subscription."""
     return kind == QUEUE and name.startswith(
         (names.TEMPORARY_PREFIX, names.own_queue_name(user, ""))
     )
 
 
 def source_of(exchange: str, key: str) -> tuple[str, str]:
-    """Return the kind and the name of the thing that a binding takes from."""
+    """Return the kind and the name of the resource that a binding's owner must be allowed to read."""
     return (PATTERN, key) if exchange == names.TOPIC_EXCHANGE else (EXCHANGE, exchange)
 
 
@@ -145,7 +146,10 @@ def check_destination(view: ClusterView, to: Binding) -> None:
 
 
 class Guard:
-    """Watches over one caller in one virtual host. A caller without a login may do anything."""
+    """Checks permissions and quotas, and writes audit events, for one caller in one virtual host.
+
+    A caller without a login may do anything.
+    """
 
     def __init__(self, call: Call, vhost: str, view: ClusterView, access: Access) -> None:
         self.call, self._vhost, self._view = call, vhost, view
@@ -157,9 +161,9 @@ class Guard:
         self._has_all_keys: dict[str, bool] = {}
 
     def check(self, verb: str, kind: str, name: str, known_as: str = "") -> None:
-        """Raise PERMISSION_DENIED, and audit that, unless the caller may do this.
+        """Raise PERMISSION_DENIED unless the caller may apply a verb to a resource. A denial is audited.
 
-        `known_as` describes the thing in the error, if the client has another name for it.
+        `known_as` describes the resource in the error, if the client has another name for it.
         """
         if not self.user:
             return
@@ -203,7 +207,7 @@ class Guard:
                 self.check_key("send to", denied[0])
 
     def may(self, verb: str, kind: str, name: str) -> bool:
-        """Return whether the caller may do this, without auditing a denial."""
+        """Return whether the caller may apply a verb to a resource, without auditing a denial."""
         (right, resource), policy = needed(self._vhost, verb, kind, name), self._view.policy
         principals = policy.principals_of(self.user, self.roles)
         decision = policy.decide(
@@ -219,17 +223,17 @@ class Guard:
         return not self.user or self._quotas.take_now(self.user, usage, 0)
 
     async def wait(self, usage: Usage, amount: int = 0) -> None:
-        """Wait until the caller is within this quota, and count an amount."""
+        """Wait until the caller is within a quota, and then charge an amount to it."""
         if self.user:
             await self._quotas.take(self.user, usage, amount)
 
     def charge(self, usage: Usage, amount: int) -> None:
-        """Count an amount, for which the caller's later requests wait."""
+        """Charge an amount to a quota without waiting. The caller's later requests wait instead."""
         if self.user:
             self._quotas.charge(self.user, usage, amount)
 
     def changed(self, verb: str, entry: Entry, outcome: str = "OK") -> None:
-        """Count a change, and write it to the audit log under a method such as DeclareQueue."""
+        """Charge a catalog change to the quota, and audit it under a method such as DeclareQueue."""
         self.charge(Usage.CHANGE, 1)
         fields = {k: v for k, v in entry._asdict().items() if v and k not in _INTERNAL_FIELDS}
         self.audit(f"{verb}{KINDS[type(entry)].name.title()}", fields, outcome)

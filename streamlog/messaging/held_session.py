@@ -1,7 +1,8 @@
-"""Holds one message session of a queue for a client. `hosts.sessions` is the other end.
+"""Locks one message session of a queue for a Service Bus client. `hosts.sessions` is the other end.
 
-Invariant: a lock ends here before it ends at any host. This node counts its duration from before
-the request, and a host counts from after it, so even a holder that is cut off is never one of two.
+Invariant: a lock ends here before it ends at any host. This node counts its duration from before the
+request, and a host counts from after it, so a session never has two holders, even if one of them is
+cut off.
 """
 
 from __future__ import annotations
@@ -24,11 +25,11 @@ from streamlog.model.messaging.entries import QUEUE
 
 ID_LENGTH_MAX: Final = 128
 FRESH: Final = 0.98
-"""A new lock is renewed at once if less than this part of it is left, as after a wait."""
+"""A new lock is renewed at once if less than this fraction of its duration is left, as after a wait."""
 
 
 class HeldSession:
-    """The lock on a session, and the consumer of its messages. Its methods raise StreamlogError."""
+    """A client's lock on a message session, with the consumer of its messages. Raises StreamlogError."""
 
     def __init__(self, channel: Channel, consumer: Subscription) -> None:
         self._channel, self.consumer = channel, consumer
@@ -112,7 +113,10 @@ class HeldSession:
         await self._call(set_state=state)
 
     def close(self, outcome: Outcome = "unseen") -> None:
-        """Release the session. By default, its unsettled deliveries do not count."""
+        """Release the session.
+
+        By default, its unsettled messages return without counting as delivered.
+        """
         self._on_lost = None
         if self._timer is not None:
             self._timer.cancel()

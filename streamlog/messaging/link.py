@@ -1,7 +1,7 @@
 """Connects one node's publishers and consumers of a queue to that queue's host.
 
-The link outlives the host. After a failover it attaches to the new host with its consumers and
-their messages, and repeats what was not confirmed, so that clients notice only a pause.
+The link outlives the queue's host. After a failover it attaches to the new host with its consumers
+and their messages, and repeats what was not confirmed, so that clients notice only a pause.
 
 Invariant: a settlement is kept until the host has confirmed its commit.
 """
@@ -29,36 +29,40 @@ from streamlog.transactions.v1.transactions_pb2 import Writer
 
 CALLS_MAX: Final = 10_000
 Outcome = Literal["acknowledged", "requeued", "returned", "rejected", "unseen"]
-"""These are the fields of `Update` that settle messages."""
+"""The ways to settle a message. Each is the name of a field of the protobuf message `Update`."""
 
 
 class Subscriber(Protocol):
-    """A consumer, as its link sees it."""
+    """The callbacks by which a link serves one consumer."""
 
     told: pb.Consumer
 
-    def receive(self, delivery: pb.Delivery) -> None: ...
+    def receive(self, delivery: pb.Delivery) -> None:
+        """Accept messages from the queue's host."""
 
-    def credit(self, *, is_new_link: bool = False) -> pb.Credit: ...
+    def credit(self, *, is_new_link: bool = False) -> pb.Credit:
+        """Return how many messages and bytes the consumer accepts, as totals since its link attached."""
 
-    def drop(self, messages: Container[bytes]) -> None: ...
+    def drop(self, messages: Container[bytes]) -> None:
+        """Discard any waiting duplicates of these messages, which a client has already acknowledged."""
 
-    def lost(self) -> None: ...
+    def lost(self) -> None:
+        """Handle the consumer's end, because its queue is gone or the new host has refused it."""
 
 
 class Surroundings(NamedTuple):
-    """The services that a node gives its links."""
+    """The services that a node provides to its links."""
 
     view: ClusterView
     sending: Sending
     epochs: Epochs
     ids: Iterator[int]
     connect: Callable[[Queue], Awaitable[tuple[Wire, int]]]
-    """Returns the wire to a queue's host, and this node's id as a member of the catalog."""
+    """A function that returns the transport to a queue's host, and this node's member id."""
 
 
 class Link(Outlet[bytes]):
-    """One node's link to one queue."""
+    """One node's connection to one queue's host, which carries publishes, deliveries and settlements."""
 
     def __init__(self, queue: Queue, node: Surroundings) -> None:
         super().__init__(node.sending)
@@ -68,7 +72,7 @@ class Link(Outlet[bytes]):
         """The number of ready messages just after this node's last batch was stored."""
         self.subscribers: dict[int, Subscriber] = {}
         self.failure: StreamlogError | None = None
-        """Why the link has ended for good."""
+        """The error with which the link has ended permanently, or None."""
         self._loop, self._changes = asyncio.get_running_loop(), Changes()
         self._wire: Wire | None = None
         self._id = self._callers = 0
@@ -77,7 +81,10 @@ class Link(Outlet[bytes]):
         self._calls: dict[int, asyncio.Future[pb.CarryResponse]] = {}
         self._held: dict[bytes, None] = {}
         self._doubtful: set[bytes] = set()
-        """The receipts that were held while the link broke. The host may send copies of these."""
+        """The receipts that were unsettled when the link broke.
+
+        The host may send these messages again.
+        """
         self._update: pb.Update | None = None
         self._credited: dict[int, None] = {}
         self._unconfirmed: list[pb.Update] = []
@@ -95,7 +102,7 @@ class Link(Outlet[bytes]):
         return bool(self._unconfirmed) or self._update is not None
 
     def end(self, error: StreamlogError) -> None:
-        """End the link for good, and cancel its consumers."""
+        """End the link permanently, and cancel its consumers."""
         self.failure = error
         self._detach(error)
         self._conclude(list(self._verdicts), is_committed=False)
@@ -110,7 +117,10 @@ class Link(Outlet[bytes]):
     # Calls.
 
     async def call(self, timeout_s: float | None = OPERATION_S, **action: Any) -> pb.CarryResponse:
-        """Make a request that follows all earlier settlements. Raises StreamlogError."""
+        """Send a request to the host after all earlier settlements, with retries.
+
+        Raises StreamlogError.
+        """
         self._callers += 1
         try:
             return await retrying(partial(self._attempt, pb.CarryRequest(**action)), timeout_s)
@@ -206,7 +216,7 @@ class Link(Outlet[bytes]):
     # Updates, which are gathered until the end of the event loop's turn.
 
     def settle(self, receipts: Sequence[bytes], outcome: Outcome) -> None:
-        """Settle delivered messages, except those that already have a verdict."""
+        """Settle delivered messages, except for those with a pending confirmed settlement."""
         if self._verdicts:
             receipts = [each for each in receipts if each not in self._verdicts]
         if self.failure is None:
@@ -226,7 +236,7 @@ class Link(Outlet[bytes]):
             each.drop(messages)
 
     def settle_if_held(self, verdict: pb.Verdict) -> asyncio.Future[bool]:
-        """Settle a message unless the host has taken it back. The future tells which happened."""
+        """Settle a message unless the host has taken it back. The future is True if it was settled."""
         answer = self._loop.create_future()
         if self.failure is None:
             self._verdicts[verdict.receipt] = verdict, answer
@@ -238,20 +248,21 @@ class Link(Outlet[bytes]):
         return answer
 
     def _conclude(self, receipts: Sequence[bytes], *, is_committed: bool) -> None:
+        """Complete the futures of the confirmed settlements of these messages."""
         for receipt in filter(self._verdicts.__contains__, receipts):
             self._held.pop(receipt, None)
             if not (answer := self._verdicts.pop(receipt)[1]).done():
                 answer.set_result(is_committed)
 
     def when_confirmed(self, call: Callable[[], None]) -> None:
-        """Call a function once the host has confirmed this turn's update, unless the link ends."""
+        """Call a function once the host has confirmed the current update, unless the link ends first."""
         if self.failure is None:
             update = self._next_update()
             update.number = update.number or next(self._node.ids)
             self._on_confirmed.setdefault(update.number, []).append(call)
 
     def renew_credit(self, subscriber: Subscriber) -> None:
-        """Have the host told how much a consumer accepts."""
+        """Include a consumer's current credit in the next update to the host."""
         if self.failure is None:
             self._credited[subscriber.told.id] = None
             self._next_update()
@@ -301,6 +312,7 @@ class Link(Outlet[bytes]):
         self._is_attaching = False
 
     async def _attach(self) -> None:
+        """Attach to the queue's current host, and resend the consumers and unconfirmed settlements."""
         try:
             wire, member = await self._node.connect(self.queue)
         except StreamlogError as error:

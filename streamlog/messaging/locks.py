@@ -27,11 +27,11 @@ from streamlog.model.messaging.names import check_name
 from streamlog.model.messaging.values import Table
 
 GIVEN_HEADERS_BYTES_MAX: Final = 64 << 10
-"""The size of all headers that a consumer adds to a dead letter."""
+"""The limit for the size of all headers that a consumer adds to a dead letter."""
 
 
 class Lock(NamedTuple):
-    """A lock's token of 16 bytes, and its end on the wall clock."""
+    """A message lock's token of 16 bytes, and its expiry on the wall clock."""
 
     token: bytes
     until_ms: int
@@ -47,7 +47,7 @@ class _Held:
 
 
 class Locks:
-    """The locks of one connection. A lock ends when its delivery is settled in any way."""
+    """The message locks of one connection. A lock ends when its delivery is settled in any way."""
 
     def __init__(self, core: Core, guard: Guard) -> None:
         self._core, self._guard = core, guard
@@ -62,7 +62,10 @@ class Locks:
         return Lock(token, self._extend(held, is_timed=is_timed))
 
     async def renew(self, tokens: Sequence[bytes]) -> list[int] | None:
-        """Restart locks and return their ends, or None if one is lost. Raises StreamlogError."""
+        """Renew locks and return their new expiry times, or None if one is lost.
+
+        Raises StreamlogError.
+        """
         await self._guard.wait(Usage.CALL, 1)
         by_link: dict[Link, dict[bytes, bytes]] = {}
         for token in tokens:

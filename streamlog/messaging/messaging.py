@@ -25,24 +25,30 @@ MOVE_POLL_MS: Final = 50
 
 
 class Messaging:
-    """The messaging core of one node. It does nothing until the cluster has a catalog."""
+    """Starts and stops one node's messaging core, and keeps its sessions.
+
+    It does nothing until the cluster has a messaging catalog.
+    """
 
     def __init__(self, core: Core) -> None:
         self.core, self.sessions = core, dict[int, Session]()
         self.is_stopping = False
         self._addresses: dict[str, list[str]] = {}
         self._addresses_of: object = None
-        """The metadata from which the addresses were taken. Every sweep asks for them."""
+        """The metadata from which `_addresses` was computed. It is cached because it is needed often."""
         core.mirror.watchers.append(self._follow)
 
     async def start(self) -> None:
-        """Take part as soon as the catalog exists. The node must know its metadata."""
+        """Start the messaging core, which joins the catalog once that exists.
+
+        The node needs its metadata.
+        """
         await self.core.replicas.start()
         await self.core.session_replicas.start()
         self.core.tasks.start(self._take_part(), "follow the messaging catalog")
 
     async def warn_of_stop(self, timeout_ms: int) -> None:
-        """Warn the clients whose protocol has such a notice, and wait for them to leave."""
+        """Warn the clients whose protocol has a shutdown notification, and wait for them to leave."""
         self.is_stopping, self._addresses = True, {}
         warned = {key: each.on_stopping for key, each in self.sessions.items() if each.on_stopping}
         for warn in warned.values():
@@ -73,7 +79,10 @@ class Messaging:
         details: Mapping[str, str],
         on_end: Callable[[StreamlogError], None],
     ) -> Session:
-        """Implement `streamlog.messaging.session.Sessions`."""
+        """Open a session for a connection.
+
+        `streamlog.messaging.session.Sessions` describes the arguments.
+        """
         check_name("virtual host", vhost)
         (await self.core.current()).require_vhost(vhost)
         session = Session(self.core, self.sessions, call, vhost, details, on_end)
@@ -81,11 +90,11 @@ class Messaging:
         return session
 
     async def has_vhost(self, name: str) -> bool:
-        """Implement `streamlog.messaging.session.Sessions`."""
+        """Return whether a virtual host exists. Raises StreamlogError."""
         return name in (await self.core.current()).vhosts
 
     def addresses(self, listener: str) -> list[str]:
-        """Implement `streamlog.messaging.session.Sessions`."""
+        """Return the nodes' addresses for a listener's name. A stopping node leaves out its own."""
         view = self.core.view
         if self._addresses_of is not view.state:
             self._addresses_of, self._addresses = view.state, {}
@@ -97,6 +106,7 @@ class Messaging:
         return self._addresses[listener]
 
     async def _take_part(self) -> None:
+        """Wait for the catalog's topic, start the background tasks, and follow the catalog."""
         while (topic := self.core.replicas.topic.known) is None:
             await self.core.view.changed()
         self.core.mirror.caller.member = self.core.random.getrandbits(63) + 1
@@ -105,6 +115,7 @@ class Messaging:
         await self.core.mirror.follow(topic.topic_id)
 
     async def _tidy(self) -> None:
+        """Apply consumer timeouts, drop idle writers, detect isolation, and end lost transactions."""
         now_ms = self.core.clock.monotonic_ms()
         for channel in [each for session in self.sessions.values() for each in session.channels]:
             channel.check_timeouts(now_ms)
@@ -113,7 +124,11 @@ class Messaging:
         await self.core.end_lost_transactions()
 
     def _follow(self, old: Entry | None, new: Entry | None) -> None:
-        """End the sessions that have lost their ground, and the queues that have lost their session."""
+        """React to a change of the catalog.
+
+        End the sessions that have lost their virtual host or an exclusive queue. Start this node's
+        new transient queues, and delete those whose session has ended.
+        """
         member = self.core.mirror.caller.member
         if isinstance(old, VirtualHost) and new is None:
             deleted = StreamlogError(Reason.UNKNOWN_VIRTUAL_HOST, f"vhost {old.name!r} was deleted")

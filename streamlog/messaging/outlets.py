@@ -1,8 +1,8 @@
 """Stores routed messages in one destination, in batches that all publishers of a node share.
 
-An outlet has one batch under way, and repeats it until it gets a definite answer. Each batch has a
-new epoch of the node's producer id, by which the destination recognizes a repetition. So a failover
-neither loses, doubles nor reorders messages.
+A writer has one batch in flight, and repeats it until it gets a definite answer. Each batch has a new
+epoch of the node's producer id, by which the destination recognizes a repetition. So a failover
+neither loses, duplicates nor reorders messages.
 """
 
 from __future__ import annotations
@@ -39,10 +39,16 @@ from streamlog.v1.schedule_service_pb2 import DueTime, ScheduleRequest
 
 BATCH_RECORDS: Final = 1_000
 BATCH_BYTES: Final = 512 << 10
-"""A batch takes no further parcels once it has reached either size. Parcels are limited likewise."""
+"""A batch takes no further messages once it has this many bytes, or BATCH_RECORDS records.
+
+The same limits apply to the batches of a single publisher.
+"""
 SENDING_BYTES_MAX: Final = 64 << 20
 SMALL_BATCH_BYTES: Final = 16 << 10
-"""Each outlet copies its batch, so a node sends only SENDING_BYTES_MAX of larger batches at a time."""
+"""The largest batch that does not count against SENDING_BYTES_MAX.
+
+Each writer copies its batch, so a node limits the total size of the larger batches in flight.
+"""
 STARTS_PER_TURN: Final = 64
 
 Refusals = Mapping[int, StreamlogError]
@@ -63,7 +69,7 @@ class BatchStamp(NamedTuple):
 
 
 def may_pass(refusal: StreamlogError) -> bool:
-    """Return whether a destination may take a message later that it has refused now."""
+    """Return whether a destination that has refused a message may accept it later."""
     return bool(refusal.retry_after_ms) or refusal.reason in _PASSING
 
 
@@ -90,7 +96,7 @@ def append_request(writer: Writer, sequence: int, records: Sequence[Record]) -> 
 
 
 class Whole(list[bytes]):
-    """A parcel of which a queue takes either all records or none."""
+    """A list of records of which a queue stores either all or none."""
 
 
 class Epochs:
@@ -112,7 +118,7 @@ class Epochs:
 
 
 class Starter:
-    """Lets only STARTS_PER_TURN idle outlets begin to send in one turn of the event loop."""
+    """Lets only STARTS_PER_TURN idle writers begin to send in one turn of the event loop."""
 
     def __init__(self, tasks: TaskOwner) -> None:
         self._tasks, self._starting = tasks, 0
@@ -127,14 +133,14 @@ class Starter:
             self._waiting.append(send)
 
     def started(self) -> None:
-        """Let a waiting outlet begin in the next turn."""
+        """Report that a writer has begun, which lets a waiting one begin in the next turn."""
         self._starting -= 1
         if self._waiting:
             self.start(self._waiting.popleft())
 
 
 class Sending(NamedTuple):
-    """The things that all outlets of a node share."""
+    """The task owner, memory budget and start limiter that all writers of a node share."""
 
     tasks: TaskOwner
     memory: ByteBudget
@@ -142,23 +148,26 @@ class Sending(NamedTuple):
 
 
 class Outlet(ABC, Generic[SizedT]):
-    """The way from one node to one destination. Only a stream's records are not serialized."""
+    """The base class of a writer, which sends one node's messages to one destination in batches.
+
+    The records are serialized, except in the writer of a Redis stream.
+    """
 
     def __init__(self, sending: Sending) -> None:
         (self._tasks, self._memory, self._starter), self._is_sending = sending, False
         self._parcels: list[tuple[Sequence[SizedT], Callable[[Refusals], None]]] = []
         self._joined: list[int] = []
-        """The indexes at which the batch that is under way must not be divided."""
+        """The indexes before which the batch in flight must not be split, because of a `Whole`."""
         self.stored_behind = 0
-        """During a call of `done`, how many records of its batch a queue took after that parcel."""
+        """During a call of `done`, how many later records of the same batch the queue has stored."""
 
     @property
     def is_idle(self) -> bool:
-        """Whether the outlet may be discarded."""
+        """Whether the writer has no work, and so may be discarded."""
         return not self._is_sending
 
     def put(self, records: Sequence[SizedT], done: Callable[[Refusals], None]) -> None:
-        """Store a parcel of serialized records after all earlier ones, and then call `done`."""
+        """Store records after all earlier ones, and then call `done` with any refusals."""
         self._parcels.append((records, done))
         if not self._is_sending:
             self._is_sending = True
@@ -224,7 +233,7 @@ class TopicOutlet(Outlet[bytes]):
         self._epochs, self._clock, self._batches = epochs, clock, 0
 
     async def partition_count(self) -> int:
-        """Return the last part of a stamp, which is 1 if the topic does not exist."""
+        """Return the topic's number of partitions for a `BatchStamp`, or 1 if it does not exist."""
         with suppress(StreamlogError):
             return len((await self._topic()).partitions)
         return 1
@@ -285,7 +294,7 @@ class TopicOutlet(Outlet[bytes]):
     async def _sorted(
         self, topic: Topic, records: list[Record], partition_count: int, turn: int
     ) -> tuple[dict[int, list[int]], dict[int, StreamlogError]]:
-        """Return the indexes of each partition's records, and the refusals of the others.
+        """Return the indexes of each partition's records, and the refusals of the invalid records.
 
         `turn` chooses the partition of the records without a key, unless it is 0.
         """

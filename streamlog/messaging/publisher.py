@@ -1,6 +1,7 @@
 """Routes the messages of one channel, and reports when they are stored.
 
-Consecutive messages with the same destinations form a *parcel*, which is sent and confirmed as one.
+Consecutive messages with the same destinations form a *publish batch*, which is sent and confirmed as
+one.
 """
 
 from __future__ import annotations
@@ -29,11 +30,13 @@ from streamlog.model.messaging.envelope import EXPIRED, Envelope
 ROUTING_STEP: Final = 100
 """About this many copies of a batch's messages are routed in one turn of the event loop."""
 KEPT_BYTES_MAX: Final = 1 << 10
-"""No budget counts a channel's last envelope, so a larger one is kept only for one turn."""
+"""The largest envelope that stays cached beyond one turn of the event loop, as no budget counts it."""
 
 
 @dataclass(slots=True)
 class _Parcel:
+    """Consecutive messages with the same destinations, which are sent and confirmed together."""
+
     first: int
     destinations: list[Binding]
     records: list[bytes] = field(default_factory=list)
@@ -44,7 +47,10 @@ class _Parcel:
 
 
 class Publisher:
-    """Numbers its messages from 1. Each number is passed to `confirm` once, in any order."""
+    """Routes and sends one channel's messages, which it numbers from 1.
+
+    Each number is passed to `confirm` once, in any order.
+    """
 
     def __init__(
         self,
@@ -56,12 +62,12 @@ class Publisher:
         self._flow, self._loop = flow, asyncio.get_running_loop()
         self.published = self._unstored = self._body_bytes = 0
         self.outbox: Outbox | None = None
-        """It takes the messages for MQTT's subscribers if the publisher has a session at a hub."""
+        """The outbox for messages to MQTT subscribers, if the publisher is itself an MQTT connection."""
         self.reply_queue = ""
         """The channel's address for direct replies, while it consumes them."""
         self._parcel: _Parcel | None = None
         self._last: Envelope | None = None
-        """The envelope of the previous message, which is not routed again while `_grounds` stay the same."""
+        """The previous message's envelope. Its routing is reused while `_grounds` stays the same."""
         self._grounds: object = None
         self._stored_as, self._destinations = Envelope(), list[Binding]()
 
@@ -98,10 +104,10 @@ class Publisher:
         return bool(self._destinations)
 
     async def publish_again(self, message: Envelope, body: bytes) -> bool:
-        """Do what `publish` does, for a message that its client repeats until nobody refuses it.
+        """Publish a message that its client repeats until no destination refuses it.
 
-        The destinations that have lately refused messages are asked first. If one does so again,
-        that is raised, and the others are spared another copy.
+        The destinations that have lately refused messages are tried first. If one refuses again, its
+        error is raised, so that the others do not get another duplicate.
         """
         destinations, guard = self._core.destinations, self._session.guard
         routes = self.destinations_of(message)
@@ -125,7 +131,7 @@ class Publisher:
         return True
 
     async def publish_together(self, messages: Sequence[tuple[Envelope, bytes]]) -> None:
-        """Send a batch under one number. Each queue stores all of its share, or none of it.
+        """Publish a batch under one number. Each queue stores all of its share, or none of it.
 
         The caller limits the size of the batch. If this raises StreamlogError, nothing was sent.
         """

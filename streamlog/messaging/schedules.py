@@ -1,8 +1,8 @@
 """Schedules messages under numbers by which they can be cancelled.
 
-They wait as their user's delayed messages do (`streamlog.messaging.delays`). A message's id in that
-schedule consists of its number and its address. So no node has to remember a number, and a permission
-for one address cannot cancel the messages for another.
+They wait in the same schedule as their user's delayed messages (`streamlog.messaging.delays`). A
+message's id in that schedule consists of its number and its address. So no node has to remember a
+number, and a permission for one address cannot cancel the messages for another.
 """
 
 from __future__ import annotations
@@ -32,11 +32,14 @@ SCHEDULED_MAX: Final = 5_000
 """The most messages that one call schedules or cancels."""
 STEP: Final = 100
 _NUMBER_BITS: Final = 52
-"""A number is above every real sequence number, and is still exact as a floating-point number."""
+"""The random bits in a scheduled message's number.
+
+Such a number is above every real sequence number, and is still exact as a floating-point number.
+"""
 
 
 class Schedules:
-    """The scheduled messages, as one connection uses them. The methods raise StreamlogError."""
+    """Schedules and cancels messages for one Service Bus connection. Its methods raise StreamlogError."""
 
     def __init__(self, session: Definitions, flow: Flow) -> None:
         self._core, self._guard, self._vhost = session.core, session.guard, session.vhost

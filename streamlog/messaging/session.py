@@ -66,11 +66,14 @@ __all__ += ["HeldSession", "PartlyStored", "list_sessions"]
 
 STOPPING: Final = "the node is stopping"
 CLOSED_BY_OPERATOR: Final = "closed by an operator"
-"""The error that ends a session begins with one of these, for protocols that have a code for it."""
+"""The beginning of the error message when an operator closes a session.
+
+Protocols that have a code for this case, or for STOPPING, recognize it by the text.
+"""
 
 
 class Sessions(Protocol):
-    """The messaging core, as an adapter gets it from its node."""
+    """The interface by which a protocol adapter opens sessions on its node's messaging core."""
 
     is_stopping: bool
     """Whether the node has begun to stop gracefully."""
@@ -121,7 +124,7 @@ class Session(Definitions):
         self._lists: Lists | None = None
         self.live: Subscriber | None = None
         self.on_stopping: Callable[[], None] | None = None
-        """Warns the client when the node begins to stop, which then gives it time to move."""
+        """A callback that warns the client when the node begins to stop, so that it can move."""
         self._sessions, self.flow = sessions, Flow(core, self.guard, self._review_credit)
         self.locks = Locks(core, self.guard)
         self.streams = Streams(core, vhost, self.guard, self.flow)
@@ -132,7 +135,7 @@ class Session(Definitions):
         return channel
 
     async def connect(self, client_id: str, listener: ClientListener, terms: Terms) -> Client:
-        """Begin or resume a client's session at the hub, once for each connection."""
+        """Begin or resume an MQTT session at its hub. Call this once for each connection."""
         self.core.require_version("MQTT clients", DEVICES)
         client = self.client = Client(self, self.flow, listener, self.end)
         try:
@@ -143,14 +146,14 @@ class Session(Definitions):
         return client
 
     def subscriber(self, ready: Callable[[], None]) -> Subscriber:
-        """Prepare for live subscriptions, once for each connection. Raises StreamlogError."""
+        """Create the connection's Redis or NATS subscriber. Call this once. Raises StreamlogError."""
         self.core.require_version("Redis and NATS clients", STREAMS)
         self.live = Subscriber(self, self.flow, ready, self.end)
         return self.live
 
     @property
     def lists(self) -> Lists:
-        """The queues as lists. Raises StreamlogError."""
+        """The virtual host's queues as Redis lists. Raises StreamlogError."""
         if self._lists is None:
             self.core.require_version("Redis clients", STREAMS)
             self._lists = Lists(self, self.flow, self.channel)
@@ -164,7 +167,7 @@ class Session(Definitions):
         for each in list(self.channels):
             each.review_credit()
 
-    # The end.
+    # Closing.
 
     def close(self) -> None:
         """Close the channels, send the will, and delete the exclusive queues. This may be repeated."""
@@ -195,7 +198,7 @@ class Session(Definitions):
             await self.core.mirror.execute(ACTION_DELETE, queue)
 
     def end(self, error: StreamlogError) -> None:
-        """Close the session against the client's will, and tell the adapter why."""
+        """Close the session from the server's side, and report the error to the protocol adapter."""
         if self.id in self._sessions:
             self.close()
             self._on_end(error)

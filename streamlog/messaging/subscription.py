@@ -16,18 +16,21 @@ from streamlog.queues.receipts import message_of
 from streamlog.v1.record_pb2 import Record
 
 UNSETTLED_MAX: Final = 25_000
-"""The most unsettled messages of a channel. A prefetch of 0, or a higher one, means this."""
+"""The most unsettled messages of a channel. It also replaces a prefetch of 0, or a higher one."""
 WINDOW_MESSAGES: Final = 1_000
 WINDOW_BYTES: Final = 1 << 20
-"""A host sends a consumer at most this much, plus one batch, that its connection has not taken."""
+"""The most that a host sends ahead of a consumer's connection, plus one batch.
+
+WINDOW_MESSAGES limits the number of those messages.
+"""
 UNLIMITED: Final = 1 << 62
 
 
 class Listener(Protocol):
-    """The adapter's side of a channel. Its methods must not block or raise."""
+    """The callbacks of a channel's protocol adapter. They must not block or raise."""
 
     def confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
-        """Take note that all destinations have stored these messages, or that one has refused them."""
+        """Handle the outcome of published messages: all destinations stored them, or one refused them."""
 
     def deliver(
         self,
@@ -44,21 +47,21 @@ class Listener(Protocol):
         """
 
     def cancelled(self, consumer: Subscription) -> None:
-        """Take note that a consumer has ended because its queue is gone."""
+        """Handle the end of a consumer whose queue is gone."""
 
     def failed(self, error: StreamlogError) -> None:
-        """Take note that the channel was closed, for a lost permission or a consumer's timeout."""
+        """Handle the channel's closing, after a lost permission or a consumer's timeout."""
 
 
 class Position(NamedTuple):
-    """A message's place in its queue. Sequence numbers rise, but may have gaps."""
+    """A message's position in its queue. Sequence numbers rise, but may have gaps."""
 
     sequence_number: int
     enqueued_at_ms: int
 
 
 class _Channel(Protocol):
-    """A channel, as its consumers see it."""
+    """The part of `Channel` that its consumers need."""
 
     session: Definitions
     flow: Flow
@@ -73,7 +76,7 @@ class _Channel(Protocol):
 
 
 class Subscription:
-    """A consumer. It gets no messages until `start` is called."""
+    """A queue's consumer at its client's node. It gets no messages until `start` is called."""
 
     def __init__(
         self, channel: _Channel, link: Link, tag: str, told: pb.Consumer, *, auto_ack: bool
@@ -84,9 +87,9 @@ class Subscription:
         self.timeout_ms, self.is_running = link.options.consumer_timeout_ms, False
         self._is_paused = self.is_rewinding = False
         self.allowance = UNLIMITED
-        """How many more messages the client has asked for, in a protocol where it asks."""
+        """How many more messages the client has asked for, in a protocol with credit such as AMQP 1.0."""
         self._untold = 0.0
-        """The part of the window that was used since the credit was renewed."""
+        """The fraction of the window that was used since credit was last sent to the host."""
         self.positions: Sequence[Position] = ()
         """During `Listener.deliver`, the position of each record, if the consumer asked for them."""
         self.waiting: list[pb.Delivery] = []
@@ -110,15 +113,16 @@ class Subscription:
         self.start(self.prefetch)
 
     def set_paused(self, *, is_paused: bool) -> None:
-        """Pause or resume this consumer alone. Messages that are under way still arrive."""
+        """Pause or resume this consumer alone. Messages that are in flight still arrive."""
         if is_paused != self._is_paused:
             self._is_paused = is_paused
             self.link.renew_credit(self)
 
     def rewind(self) -> None:
-        """Keep a session's messages that are under way from overtaking one that returns now.
+        """Keep a message session's in-flight messages from overtaking one that is requeued now.
 
-        They return too, and the consumer has no credit until the host has confirmed the first return.
+        They are requeued too, and the consumer has no credit until the host has confirmed the first
+        return.
         """
 
         def resume() -> None:
@@ -131,7 +135,7 @@ class Subscription:
             self.link.when_confirmed(resume)
 
     async def drain(self) -> None:
-        """Deliver the messages that the queue has now, within the allowance, and then set that to 0."""
+        """Deliver the queue's current messages within the client's credit, and then zero the credit."""
         while before := self.allowance:
             self.link.renew_credit(self)
             if (

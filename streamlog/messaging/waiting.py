@@ -31,7 +31,7 @@ class Changes:
         self._is_due = False
 
     def notify_soon(self) -> None:
-        """Check the conditions once after this turn of the event loop, however much changes in it."""
+        """Check the conditions once after this turn of the event loop, however often this is called."""
         if self._waiting and not self._is_due:
             self._is_due = True
             next(iter(self._waiting)).get_loop().call_soon(self.notify)
@@ -61,7 +61,7 @@ class Changes:
 async def first_done(
     owner: TaskOwner, watch: Callable[[ItemT], Coroutine[Any, Any, None]], items: Sequence[ItemT]
 ) -> list[ItemT]:
-    """Watch all items at once, and return those whose wait ends first. Raises StreamlogError."""
+    """Wait for all items at once, and return the items whose wait ends first. Raises StreamlogError."""
     started = [owner.start(watch(each), "wait for one of several") for each in items]
     if not (tasks := [task for task in started if task is not None]):
         raise unavailable("the node is stopping")

@@ -1,6 +1,6 @@
-"""Carries links between nodes. One stream, a *wire*, has all links from one node to another.
+"""Carries links between nodes. One stream, a *transport*, has all links from one node to another.
 
-A wire delivers in order until it breaks. Both ends then forget all its links.
+A transport delivers in order until it breaks. Both ends then forget all its links.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ Respond = Callable[[pb.CarryResponse], None]
 
 
 class FarEnd(Protocol):
-    """The end of a wire at the node that hosts the queues."""
+    """The end of a link transport at the node that hosts the queues."""
 
     def receive(self, request: pb.CarryRequest) -> None: ...
 
@@ -39,7 +39,7 @@ class FarEnd(Protocol):
 
 
 class Wire:
-    """The end of a wire at the node of the clients."""
+    """The clients' end of the stream that carries all links from this node to another."""
 
     send: Callable[[pb.CarryRequest], object]
 
@@ -53,7 +53,7 @@ class Wire:
 
 
 class Wires:
-    """The wires of one node. `accept` makes the far end of each wire that leads to this node."""
+    """One node's link transports. `accept` creates the server end of each one that leads to this node."""
 
     def __init__(
         self,
@@ -70,7 +70,7 @@ class Wires:
         return Service(SERVICE, {}, {"Carry": self._serve}, nodes_only=True)
 
     def to(self, node_id: int) -> Wire:
-        """Return the wire to a node, which may be this one. Raises LEADER_NOT_AVAILABLE."""
+        """Return the transport to a node, which may be this one. Raises LEADER_NOT_AVAILABLE."""
         if node_id not in self._wires:
             wire = Wire()
             if node_id == self._node_id:

@@ -2,7 +2,8 @@
 
 - `topology` indexes the entries, `matchers` matches bindings, and `router` routes a message.
 - `decisions` has the rules of declarations, and `state` is the state machine of `__messaging`.
-- `leader` decides the commands and feeds the copies, and `mirror` keeps one node's copy.
+- `leader` decides the commands and sends the changes to all nodes, and `mirror` keeps one node's
+  copy.
 
 All modules but the last two are free of I/O.
 """

@@ -39,21 +39,24 @@ from streamlog.model.shares import Shares
 
 ENTRIES_MAX: Final = 100_000
 STORED_QUEUES_MAX: Final = 12_000
-"""With its reserve, this fits into the default number of queue coordinators."""
+"""The most stored queues of a cluster. With its reserve, it fits the default number of coordinators."""
 ENTRY_BYTES: Final = 128
 ENTRY_WORDS: Final = 8
-"""An entry counts once more for each ENTRY_BYTES of its size, and for this many words of a key."""
+"""An entry's weight grows by 1 for this many words of a binding key, and for each ENTRY_BYTES."""
 
 
 def locked(queue: Queue) -> StreamlogError:
-    """Return the error for a queue that belongs to another connection."""
+    """Return the QUEUE_LOCKED error for a queue that is exclusive to another connection."""
     why = f"cannot obtain exclusive access to locked queue {queue.name!r} in vhost {queue.vhost!r}"
     hint = "another connection owns it, or it was declared with another value of 'exclusive'"
     return StreamlogError(Reason.QUEUE_LOCKED, f"{why}: {hint}")
 
 
 class Draft:
-    """The catalog as its leader has decided it. Discard it if a change fails to commit."""
+    """The leader's working copy of the catalog, including changes that are not committed yet.
+
+    Discard it if a change fails to commit.
+    """
 
     def __init__(self, stored: Stored) -> None:
         self.version, self.topology = stored.version, Topology(stored.entries())
@@ -64,7 +67,10 @@ class Draft:
         self._removed: dict[bytes, None] = {}
 
     def take_change(self, version_min: int) -> pb.Change:
-        """Return the decisions since the last call. The version rises only if there were any."""
+        """Return the changes since the last call as one record.
+
+        The version rises only if there are any.
+        """
         previous, put = self.version, map(encode_entry, in_order(self._put.values()))
         if self._put or self._removed:
             self.version = max(previous + 1, version_min)
@@ -75,7 +81,7 @@ class Draft:
         return change
 
     def decide(self, action: pb.Action, entry: Entry) -> bool:
-        """Carry out a command, and return whether it has changed anything."""
+        """Apply a command to the draft, and return whether it has changed anything."""
         known = self.topology.entries.get(key := key_of(entry))
         if isinstance(entry, Binding) and isinstance(known, Binding) and known.stamp:
             if entry.stamp < known.stamp:  # The command was held up, or its hub was deposed.
@@ -102,7 +108,11 @@ class Draft:
         return True
 
     def _change_queue(self, action: pb.Action, entry: Queue, known: Queue) -> bool:
-        """Change only what the action is about, because the caller's copy may be out of date."""
+        """Update, fence or conditionally delete a queue, and return whether it has changed.
+
+        Only the fields that the action concerns are taken from `entry`, because the caller's copy may
+        be out of date.
+        """
         if action == pb.ACTION_UPDATE:
             self._add(entry._replace(ends_when_empty=known.ends_when_empty, fence=known.fence))
         elif action == pb.ACTION_FENCE and entry.ends_when_empty == known.ends_when_empty:
@@ -114,16 +124,21 @@ class Draft:
         return True
 
     def _keep(self, queue: Entry | None) -> None:
-        """Make a list permanent, because a client that will not create it again relies on it."""
+        """Stop a Redis list from being deleted when empty, because a client has declared or bound it.
+
+        Unlike a Redis client, that client would not create the queue again.
+        """
         if isinstance(queue, Queue) and queue.ends_when_empty:
             self._add(queue._replace(ends_when_empty=False, fence=0))
 
     def _declare(self, entry: Entry, known: Entry | None) -> bool:
+        """Add an entry unless an equivalent one exists, and return whether it was added."""
         if isinstance(entry, Exchange):
             known = self.topology.exchange(entry.vhost, entry.name)
         elif isinstance(entry, VirtualHost) and entry.name == DEFAULT_VHOST:
             known = entry
-        elif isinstance(entry, LiveRoute) and entry != known:  # It has a new number of subscribers.
+        elif isinstance(entry, LiveRoute) and entry != known:
+            # The route's number of subscribers has changed.
             known = None
         declared = _terms(entry)
         if known is not None:
@@ -147,6 +162,7 @@ class Draft:
         return True
 
     def _check_parents(self, entry: Entry) -> None:
+        """Raise StreamlogError unless everything that a new entry depends on exists and is valid."""
         topology = self.topology
         if isinstance(entry, Exchange | Queue | Binding | LiveRoute):
             topology.require_vhost(entry.vhost)
@@ -240,7 +256,7 @@ def weight(entry: Entry) -> int:
 
 
 def _terms(entry: Entry) -> dict[str, object]:
-    """Validate a declaration, and return the values that a repeated one must share."""
+    """Validate a declaration, and return the options that a redeclaration must repeat exactly."""
     if not isinstance(entry, Exchange | Queue):
         return {}
     flags = {"durable": entry.durable, "auto_delete": entry.auto_delete}

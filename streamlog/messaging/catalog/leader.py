@@ -1,4 +1,4 @@
-"""Decides the catalog's commands at the leader of `__messaging`, and feeds every node's copy.
+"""Decides the catalog's commands at the leader of `__messaging`, and sends the changes to every node.
 
 A client may bind on one connection and at once publish on another. Each answer to Follow therefore
 gives a node a *lease*, and a node routes messages only while it has one.
@@ -43,13 +43,13 @@ POLL_S: Final = 0.75
 CONFIRMED_S: Final = 0.5
 """For how long the leader grants leases after a majority has confirmed that it leads."""
 LAPSED_S: Final = 1.1 * (LEASE_S + CONFIRMED_S)
-"""After this time a lease has certainly ended, even on a clock that runs a tenth slower."""
+"""The time after which a node's lease has certainly ended, even if its clock runs a tenth slower."""
 SILENCE_S: Final = 10.0
-"""A member that is silent for this long is removed, together with its transient queues."""
+"""How long a node's process may be silent before it is removed with its transient queues."""
 COMMANDS_MAX: Final = 10_000
 BATCH_COMMANDS: Final = 100
 RECENT_BYTES: Final = 1 << 20
-"""A node that is further behind than this gets a snapshot."""
+"""The size of the recent changes that the leader keeps. A node that is further behind gets a snapshot."""
 VERSIONS_PER_RECOVERY: Final = 1 << 48
 
 _LOG = logging.getLogger(__name__)
@@ -65,16 +65,23 @@ def log_failure(error: BaseException) -> None:
 
 @dataclass(slots=True)
 class _Follower:
+    """The leader's knowledge of one node's process that follows the catalog."""
+
     heard_s: float
     version: int = 0
     epoch: int = 0
     node: int = 0
     silent_rounds: int = 0
-    """Silence is counted in rounds, so that a pause of the leader does not count against others."""
+    """The polling intervals without contact.
+
+    Unlike a time, this does not grow while the leader pauses.
+    """
 
 
 @dataclass(slots=True)
 class _Submitted:
+    """A command that waits to be decided and committed."""
+
     action: pb.Action
     entry: Entry | None
     outcome: _Result | None = None
@@ -92,13 +99,13 @@ class Leader:
         """The nodes that have last reported a full disk."""
         self._commands: deque[_Submitted] = deque()
         self._recent: dict[int, bytes] = {}
-        """The latest changes, by the version to which each applies."""
+        """The latest serialized changes, each by the catalog version that precedes it."""
         self._recent_bytes = 0
         self._changes, self._has_ended = Changes(), False
 
     def duties(self) -> Sequence[Coroutine[Any, Any, None]]:
         others = [each(self._replica) for each in self._replica.duties]
-        if self._replica.hub:  # Its log has no catalog.
+        if self._replica.hub:  # A partition of __sessions has no catalog.
             return others
         return [self._decide_commands(), self._remove_silent_members(), *others]
 
@@ -107,7 +114,7 @@ class Leader:
         self._changes.notify()
 
     def committed(self, change: pb.Change) -> None:
-        """Offer a committed change to the nodes."""
+        """Remember a committed change, and wake the nodes that are polling for it."""
         self._recent[change.previous] = change.SerializeToString()
         self._recent_bytes += len(self._recent[change.previous])
         while self._recent_bytes > RECENT_BYTES:
@@ -115,7 +122,7 @@ class Leader:
         self._changes.notify()
 
     async def follow(self, request: pb.FollowRequest) -> pb.FollowResponse:
-        """Return the changes after the caller's version, and so renew its lease."""
+        """Answer a node's poll with the changes after its version, which renews its lease."""
         replica, version, caller = self._replica, request.version, request.caller
         follower = self._follower(caller)
         follower.heard_s, follower.silent_rounds, follower.node = self._now_s(), 0, caller.node
@@ -145,6 +152,7 @@ class Leader:
         return response
 
     def _news_of_disks(self) -> pb.FollowResponse:
+        """Return a response that lists the nodes with full disks and with free space, if any is full."""
         if not (full := self._full_nodes):
             return pb.FollowResponse()
         since_s = self._now_s() - LAPSED_S
@@ -165,12 +173,16 @@ class Leader:
         return outcome
 
     async def apply(self, commands: Sequence[tuple[pb.Action, Entry]]) -> list[_Result]:
-        """Do what `execute` does for commands that are valid only in this term, in order."""
+        """Commit commands in order, and wait until every node that routes messages has applied them.
+
+        Unlike `execute`, this serves local callers whose commands are valid only in this term.
+        """
         results = await self._submit_all(commands)
         await self._until_applied(self._replica.state.version)
         return results
 
     async def _until_applied(self, version: int) -> None:
+        """Wait until each node has applied a version, or its lease has lapsed."""
         for member, heard_s in [(id_, each.heard_s) for id_, each in self._followers.items()]:
             has_applied = partial(self._has_applied, member, version)
             await self._until(has_applied, heard_s + LAPSED_S - self._now_s())
@@ -184,6 +196,7 @@ class Leader:
         return follower
 
     async def _until(self, is_met: Callable[[], object], timeout_s: float | None = None) -> None:
+        """Wait for a condition or a timeout. Raises LEADERSHIP_LOST if the term ends first."""
         await self._changes.until(lambda: self._has_ended or is_met(), timeout_s)
         if self._has_ended:
             raise StreamlogError(Reason.LEADERSHIP_LOST, "the messaging catalog has a new leader")
@@ -252,7 +265,7 @@ class Leader:
 
 
 class CatalogReplica(Coordinator[Stored, pb.Change, pb.Change, Leader]):
-    """A replica of `__messaging`, or of a partition of `__sessions`, which has only a hub's rows."""
+    """A replica of `__messaging`, or of a partition of `__sessions`, which stores only a hub's rows."""
 
     def __init__(
         self,
@@ -269,7 +282,7 @@ class CatalogReplica(Coordinator[Stored, pb.Change, pb.Change, Leader]):
 
     @property
     def version_min(self) -> int:
-        """A version that is higher than any that a forced recovery may have lost."""
+        """The lowest version for a new change. It exceeds any that a forced recovery may have lost."""
         return recovery_epoch_of(self.term) * VERSIONS_PER_RECOVERY
 
     def begin(self) -> Leader:
@@ -303,7 +316,7 @@ class CatalogReplicas(Coordinators[CatalogReplica]):
     ) -> None:
         super().__init__(topic, cluster, host)
         self.duties: list[Duty] = []
-        """Further work that runs for as long as this node leads a partition."""
+        """Additional background tasks that run for as long as this node leads a partition."""
         self._parts, on = (codec, clock, settings, worker, self.duties), self.on
         if topic.name == MESSAGING:
             calls.register(

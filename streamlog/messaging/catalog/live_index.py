@@ -1,4 +1,4 @@
-"""Finds the live routes of one virtual host that match a routing key."""
+"""Finds the Redis and NATS subscriptions of one virtual host that match a routing key."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ from streamlog.model.messaging.globs import glob_matcher
 
 
 class LiveIndex:
-    """The routes of all nodes. Only globs are tested one by one."""
+    """An index of live routes by routing key. Only glob patterns are tested one by one."""
 
     def __init__(self) -> None:
         self.routes: dict[tuple[str, str], dict[LiveRoute, None]] = {}
         """The routes by their kind and key."""
         self._words, self._globs = Topic(), dict[str, Callable[[str], bool]]()
         self._last: tuple[str | None, list[LiveRoute]] = None, []
-        """The latest result, because each message is looked up more than once."""
+        """The latest routing key and its result, because each message is looked up repeatedly."""
 
     def add(self, route: LiveRoute) -> None:
         self.routes.setdefault((route.kind, route.key), {})[route] = None

@@ -1,6 +1,6 @@
 """Finds the bindings of one exchange that match a message.
 
-Only a headers exchange looks at bindings that do not match.
+Only a headers exchange has to test each of its bindings. The other types use an index.
 """
 
 from __future__ import annotations
@@ -103,9 +103,10 @@ class Topic:
 
 
 def _enter(node: Topic | None, reached: dict[Topic, None]) -> None:
+    """Add a trie node to the reached ones, together with the `#` nodes that directly follow it."""
     while node is not None and node not in reached:
         reached[node] = None
-        node = node.children.get("#")  # It also matches no word at all.
+        node = node.children.get("#")  # A # also matches zero words.
 
 
 def _words(key: str) -> list[str]:

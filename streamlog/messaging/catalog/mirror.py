@@ -26,7 +26,10 @@ LEAVE_S: Final = 1.0
 
 
 class Mirror:
-    """A node's copy of the catalog. While `is_current`, it has every change that was answered."""
+    """A node's copy of the catalog.
+
+    While `is_current` is true, the copy has every change that was confirmed to any client.
+    """
 
     def __init__(
         self,
@@ -41,24 +44,30 @@ class Mirror:
         self.topology, self.version = Topology(), 0
         self.changes = Changes()
         self.watchers: list[Callable[[Entry | None, Entry | None], None]] = []
-        """Each is called with the old and the new form of every entry that has changed."""
+        """Callbacks that get the old and the new form of each entry that has changed."""
         self._now_s, self._lease_end_s = asyncio.get_running_loop().time, -inf
         self.current_since_s = inf
         """The event loop's time at which the node last got a lease after being without one."""
         self.full_nodes, self.nodes_with_room = set[int](), set[int]()
-        """The nodes' disks, as the leader knows them. Both are empty while no disk is full."""
+        """The nodes whose disks are full, and those with free space.
+
+        Both are empty if no disk is full.
+        """
 
     def has_member(self, member: int) -> bool:
-        """Return whether a node's process follows the catalog."""
+        """Return whether the node's process with this id is registered in the catalog."""
         return key_of(Member(member)) in self.topology.entries
 
     @property
     def is_current(self) -> bool:
-        """Whether the node has a lease, and so may route the messages that it has received."""
+        """Whether the node has a lease from the catalog's leader, and so may route messages."""
         return self._now_s() < self._lease_end_s
 
     async def current(self) -> Topology:
-        """Return the copy once it is current. Raises REQUEST_TIMED_OUT."""
+        """Wait until this node has a lease, and return its copy of the catalog.
+
+        Raises REQUEST_TIMED_OUT.
+        """
 
         async def attempt() -> None:
             await self._topic.ensured()
@@ -70,7 +79,10 @@ class Mirror:
         return self.topology
 
     async def execute(self, action: pb.Action, entry: Entry | None = None) -> bool:
-        """Run a command, and return whether it has changed anything. The copy then has its result."""
+        """Run a command at the leader, and return whether it has changed anything.
+
+        This node's copy includes the change when the call returns.
+        """
         data = b"" if entry is None else encode_entry(entry)
 
         async def attempt() -> bool:
@@ -95,7 +107,7 @@ class Mirror:
             raise
 
     async def follow(self, topic_id: int) -> None:
-        """Keep the copy current until this is cancelled."""
+        """Poll the leader for changes and renew the lease, until this is cancelled."""
         while True:
             asked_s = self._now_s()
             waits = asked_s + 2 * POLL_S < self._lease_end_s
@@ -119,7 +131,10 @@ class Mirror:
             self.changes.notify()
 
     async def leave(self) -> None:
-        """Spare the other nodes the wait for this node's lease. Cancel `follow` first."""
+        """Deregister this node, so that other nodes need not wait for its lease.
+
+        Cancel `follow` first.
+        """
 
         async def attempt() -> None:
             await self._send(pb.ACTION_DELETE, encode_entry(Member(self.caller.member)))

@@ -22,7 +22,7 @@ from streamlog.model.messaging.envelope import Envelope
 from streamlog.model.messaging.values import Table, plain
 
 DELAY: Final = "delay"
-"""The kind of destination that holds a message back until a delayed exchange may route it."""
+"""The kind of destination that holds a message until its delay is over."""
 COPIES_MAX: Final = 100
 """The most routing keys that count in each of the headers CC and BCC."""
 
@@ -101,6 +101,7 @@ def _copies(headers: Table) -> Iterable[str]:
 
 
 def _implied(topology: Topology, vhost: str, key: str) -> list[Binding]:
+    """Return the implied binding of the default exchange for a key, if it names a queue or a topic."""
     queue = topology.queues.get((vhost, key))
     if (queue and not queue.forward_to) or names.node_of_reply_queue(key):
         return [Binding(vhost, "", QUEUE, key)]

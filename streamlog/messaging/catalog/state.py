@@ -35,7 +35,10 @@ def decode_entry(data: bytes) -> Entry:
 
 
 class Stored(NamedTuple):
-    """The committed catalog. The first byte of a key chooses its bucket, so a change copies little."""
+    """The committed state of the catalog and of a hub's rows.
+
+    The first byte of an entry's key chooses its bucket, so a change copies only a small dict.
+    """
 
     version: int = 0
     buckets: tuple[dict[bytes, bytes], ...] = ({},) * 256
@@ -47,7 +50,7 @@ class Stored(NamedTuple):
         return (key := key_of(entry)) in self.buckets[key[0]]
 
     def sorted_rows(self) -> list[tuple[int, bytes]]:
-        """Return the serialized rows with their numbers, in order."""
+        """Return the hub's serialized rows, each with its number, in the order of the numbers."""
         return sorted([each for bucket in self.rows for each in bucket.items()])
 
     def entries(self) -> list[Entry]:
@@ -56,7 +59,7 @@ class Stored(NamedTuple):
 
 
 class CatalogMachine(StateMachine[Stored, pb.Change, pb.Change]):
-    """A command is the record to append, and the response says whether it was accepted."""
+    """The catalog's state machine. A command is the record to append, and the response says if it was."""
 
     def initial(self) -> Stored:
         return Stored()

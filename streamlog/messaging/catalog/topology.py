@@ -42,7 +42,7 @@ def unknown_queue(vhost: str, name: str) -> StreamlogError:
 
 
 class Topology:
-    """The entries of the catalog. Only `put` and `remove` may change them."""
+    """The catalog's entries, indexed for routing. Only `put` and `remove` may change them."""
 
     def __init__(self, entries: Iterable[Entry] = ()) -> None:
         self.entries: dict[bytes, Entry] = {}
@@ -50,8 +50,9 @@ class Topology:
         self.exchanges: dict[tuple[str, str], Exchange] = {}
         self.queues: dict[tuple[str, str], Queue] = {}
         self.matchers: dict[tuple[str, str], Matcher] = {}
-        """The bindings of each exchange that has any."""
+        """The index of the bindings of each exchange that has any."""
         self.conditions: dict[Binding, Callable[[Envelope], bool]] = {}
+        """The compiled selector or filter of each binding that has one."""
         self.live: dict[str, LiveIndex] = {}
         """The live routes of each virtual host that has any."""
         self._children: dict[_Parent, dict[bytes, None]] = {}
@@ -94,7 +95,7 @@ class Topology:
             raise StreamlogError(Reason.UNKNOWN_VIRTUAL_HOST, why)
 
     def children(self, *parent: str | int) -> list[bytes]:
-        """Return the keys of the entries that depend on a parent, as `_parents` names it."""
+        """Return the keys of the entries that depend on a parent, which is named as in `_parents`."""
         return list(self._children.get(parent, ()))
 
     def put(self, entry: Entry) -> Entry | None:
@@ -151,7 +152,7 @@ class Topology:
 
 
 def _parents(entry: Entry) -> list[_Parent]:
-    """Return everything whose end is also the end of this entry."""
+    """Return the things that an entry depends on. Deleting any of them also deletes the entry."""
     match entry:
         case Exchange():
             return [("vhost", entry.vhost)]

@@ -6,8 +6,8 @@ the node that declared it.
 - `hosts` starts and ends a node's hosts, and `storage` creates and deletes their topics.
 - `host` answers the links to one queue, and `consumers` decides whose turn it is.
 - `groups` keeps each message group with one consumer, and `sessions` locks message sessions.
-- `lifetime` decides when an unused queue ends, and `fences` keeps a failover from making that unsafe.
+- `lifetime` decides when an unused queue ends, and `fences` makes its deletion safe during failovers.
 - `backlog` applies a queue's limits, expiry and dead-lettering to either kind of store.
-- `verdicts` answers the settlements of locked messages.
+- `verdicts` confirms the settlements of locked messages.
 - `store` is the interface of `log_store`, `memory_store` and `empty_store`.
 """

@@ -40,21 +40,24 @@ from streamlog.v1.record_pb2 import Record
 STEP: Final = 250
 """The most messages that are settled, expired, dropped or forwarded at a time."""
 SEARCH_STEP: Final = 1_000
-"""The most messages that one call searches for those of a message group."""
+"""The most messages that one browse call examines when it looks for a message group."""
 RETRY_MS: Final = 1_000
 OVERFLOW_MAX: Final = 1_000
-"""Publishers are slowed down while this many messages have yet to leave a limited queue."""
+"""Publishers are slowed down while this many messages wait to be dropped or dead-lettered."""
 OVERFLOW_LOOK_MS: Final = 10
 RETURN: Final = "return"
-"""A message that a client has seen returns to its queue, but its delivery does not count."""
+"""The settlement that requeues a message which a client has seen, without counting its delivery."""
 Settlement: TypeAlias = "Disposition | Literal['return']"
 
 Source = Callable[[int], Awaitable[list[Taken]]]
-"""Takes other messages from the store than the next ones."""
+"""A function that takes specific messages from the store, instead of the next ones in order."""
 
 
 class Backlog:
-    """The messages of one queue. Only `publish` may run at the same time as another method."""
+    """One queue's messages, with its limits, expiry and dead-lettering applied.
+
+    Only `publish` may run at the same time as another method.
+    """
 
     def __init__(
         self,
@@ -74,13 +77,13 @@ class Backlog:
         self.is_limited = min(self._length_max, self._bytes_max) < inf
         self._drops_head = self.is_limited and options.overflow == "drop-head"
         self._ready_bytes = self._counted = 0
-        """The size and number of the ready bodies. They are kept only if their size is limited."""
+        """The size and the number of the ready messages. They are tracked only if the size is limited."""
         self._admission = asyncio.Lock()
         self.verdicts = Verdicts(store)
         self.leaving: list[tuple[bytes, str]] = []
-        """The receipt of each message that is to be forwarded, and the reason."""
+        """The receipt of each message that waits to be dead-lettered or forwarded, and the reason."""
         self.problem = ""
-        """Why those messages cannot be forwarded now."""
+        """Why the messages in `leaving` cannot be forwarded now, or ""."""
 
     def close(self) -> None:
         """Close the store, and drop the reference to the host."""
@@ -88,20 +91,26 @@ class Backlog:
         self._wake = lambda: None
 
     async def measure(self) -> None:
-        """Find out how much of its limits the queue uses."""
+        """Find out how many messages and bytes count against the queue's length limits."""
         if self.is_limited:
             await self.store.catch_up()
         await self._recount()
 
     async def _recount(self) -> None:
-        """Correct the size after a repeated batch, a late acknowledgement or a native worker."""
+        """Recount the ready bytes if they are stale.
+
+        That happens after a repeated batch, a late acknowledgement, or a native worker's delivery.
+        """
         if self._bytes_max < inf and self._counted != self.store.ready:
             async with self._admission:
                 if self._counted != (ready := self.store.ready):
                     self._ready_bytes, self._counted = await self.store.ready_bytes(), ready
 
     async def publish(self, batch: pb.Publish) -> pb.CarryResponse:
-        """Store as many of the first records as the limits allow, or allowed at an earlier attempt."""
+        """Store as many of a batch's first records as the length limits allow.
+
+        A repeated batch gets the count that its earlier attempt stored.
+        """
         records, now_ms = list(map(Record.FromString, batch.records)), self._clock.wall_ms()
         for each in records:
             each.timestamp_delta_ms = now_ms
@@ -144,7 +153,8 @@ class Backlog:
     async def take(self, count: int, as_of_ms: int, source: Source | None = None) -> list[Taken]:
         """Take up to `count` messages for consumers, without the expired ones.
 
-        A message that was never delivered is judged as of the given time, and any other as of now.
+        The expiry of a message that was never delivered is evaluated at `as_of_ms`. That of any other
+        message is evaluated at the current time.
         """
         while taken := await self._take(count, source):
             alive, expired, now_ms = list[Taken](), list[bytes](), self._clock.wall_ms()
@@ -168,7 +178,10 @@ class Backlog:
         return taken
 
     async def browse(self, page: pb.Browse) -> pb.CarryResponse:
-        """Show a page of messages. An expired one is shown only while a consumer has it."""
+        """Return a page of messages without taking them.
+
+        Expired ones appear only while a consumer has them.
+        """
         is_search, now_ms = page.HasField("group_id"), self._clock.wall_ms()
         found, next_number = await self.store.browse(
             page.first, SEARCH_STEP if is_search else max(page.count, STEP)
@@ -211,7 +224,7 @@ class Backlog:
                 await self._return(part, how)
 
     async def _return(self, receipts: Sequence[bytes], how: Settlement) -> None:
-        """Return messages to a queue that delays them, or limits their deliveries or their size."""
+        """Requeue messages, applying the queue's retry delay, delivery limit and size accounting."""
         options, has_failed = self._options, how == DISPOSITION_NACK
         spent, sizes, by_delay_ms = [], {}, dict[int, list[bytes]]()
         for receipt in dict.fromkeys(receipts):
@@ -233,7 +246,10 @@ class Backlog:
             self.store.retry(delayed, delay_ms, has_failed=has_failed)
 
     async def tidy(self) -> float:
-        """Remove what has overflowed or expired, and return the time at which to look again."""
+        """Remove the overflowing and expired messages, and return the wall-clock time of the next check.
+
+        For a forwarding queue, begin to forward the next messages instead.
+        """
         store = self.store
         if self._queue.forward_to:
             if len(self.leaving) < STEP:
@@ -261,7 +277,10 @@ class Backlog:
         return inf
 
     async def _excess(self) -> int:
-        """Return how many messages must go. None makes room for one whose transaction may abort."""
+        """Return how many messages must be dropped from the head of the queue.
+
+        No message is dropped to make room for one whose transaction may still abort.
+        """
         count = await self._above_limits()
         return (
             min(count, await self._above_limits()) if count and await self.store.is_decided() else 0
@@ -282,6 +301,7 @@ class Backlog:
         return count
 
     def _send_away(self, receipts: Sequence[bytes], reason: str) -> None:
+        """Have taken messages forwarded or dead-lettered, or drop them if they have no destination."""
         if not receipts:
             return
         self._forwarder.counters[reason] += len(receipts)

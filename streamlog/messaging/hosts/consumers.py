@@ -16,14 +16,17 @@ from streamlog.messaging.hosts.store import Taken
 from streamlog.messaging.v1 import links_pb2 as pb
 
 ONE_BY_ONE: Final = 32
-"""More messages than this are dealt out in blocks, which are much cheaper to acknowledge."""
+"""The most messages that are distributed one by one.
+
+More go in blocks, which are cheaper to acknowledge.
+"""
 
 T = TypeVar("T")
 
 
 @dataclass(slots=True, eq=False)
 class Attachment:
-    """The host's end of one node's link."""
+    """The state that a queue's host keeps for one node's link: its consumers and unsettled messages."""
 
     link: int
     member: int
@@ -32,13 +35,16 @@ class Attachment:
     held: dict[bytes, None] = field(default_factory=dict)
     """The receipts of the messages that the node has not settled."""
     settled: int = 0
-    """The number of the last settlements that were applied."""
+    """The number of the link's last update whose settlements were applied."""
     is_confirming: bool = False
 
 
 @dataclass(slots=True, eq=False)
 class Consumer:
-    """A consumer, with what it has received and what it accepts since its link began."""
+    """A consumer at its queue's host.
+
+    Its counts and its credit limits are totals since its link began.
+    """
 
     attachment: Attachment
     id: int
@@ -51,11 +57,11 @@ class Consumer:
     size_bytes_max: int = 0
     has_positions: bool = False
     new_buckets: list[int] = field(default_factory=list)
-    """The buckets of message groups that its node has yet to hear of."""
+    """The buckets of message groups that were assigned to it, but not reported to its node yet."""
 
     @property
     def credit(self) -> int:
-        """The number of further messages that it accepts."""
+        """The number of further messages that the consumer accepts."""
         if self.size_bytes >= self.size_bytes_max:
             return 0
         return max(0, self.messages_max - self.messages)
@@ -71,10 +77,10 @@ class Consumers:
         """The first consumer of the highest priority, or None if that must be worked out again."""
         self.all: dict[Consumer, None] = {}
         self._lines: dict[int, dict[Consumer, None]] = {}
-        """The consumers that have credit, by priority and in turn."""
+        """The consumers that have credit, by priority, in round-robin order."""
 
     def add(self, attachment: Attachment, told: pb.Consumer) -> bool:
-        """Add a consumer without credit. Return False if it or another one must be alone."""
+        """Add a consumer without credit. Return False if it conflicts with an exclusive consumer."""
         if told.id in attachment.consumers:
             return True
         if self.all and (told.exclusive or next(iter(self.all)).exclusive):
@@ -88,13 +94,13 @@ class Consumers:
         return True
 
     def remove(self, consumer: Consumer) -> None:
-        """Remove a consumer. Its messages stay with its attachment."""
+        """Remove a consumer. Its unsettled messages stay with its link."""
         consumer.messages_max, self._highest = 0, None
         self.review(consumer)
         del self.all[consumer], consumer.attachment.consumers[consumer.id]
 
     def review(self, consumer: Consumer, *, was_served: bool = False) -> None:
-        """Follow a change of a consumer's credit. One that was served goes to the end of its line."""
+        """Update the round-robin order after a consumer's credit has changed. A served one goes last."""
         line = self._lines.setdefault(consumer.priority, {})
         if was_served or not consumer.credit:
             line.pop(consumer, None)
@@ -132,7 +138,10 @@ class Consumers:
 
 
 def deal(messages: Sequence[T], consumers: Sequence[Consumer]) -> dict[Consumer, list[T]]:
-    """Divide messages among consumers that have enough credit. The one served last comes last."""
+    """Divide messages round-robin among consumers, whose credit must suffice for all of them.
+
+    The result is ordered so that the consumer that was served last comes last.
+    """
     block = 1 if len(messages) <= ONE_BY_ONE else -(-len(messages) // len(consumers))
     hands: dict[Consumer, list[T]] = {}
     position, turns = 0, list(consumers)
@@ -151,7 +160,7 @@ def deal(messages: Sequence[T], consumers: Sequence[Consumer]) -> dict[Consumer,
 def hand_over(
     to: Attachment, response: pb.CarryResponse, consumer: int, messages: Sequence[Taken]
 ) -> int:
-    """Add messages to a response, and return their size."""
+    """Add messages to a response as deliveries, mark them as unsettled, and return their size."""
     size_bytes = 0
     for (redelivered, deliveries), group in groupby(
         messages, attrgetter("redelivered", "deliveries")

@@ -18,14 +18,17 @@ from streamlog.serving.error_mapping import to_streamlog_error
 
 
 class EmptyStore(Store):
-    """Its host replaces it as soon as it `is_outdated`."""
+    """A placeholder store for a queue without a topic. The host replaces it once it `is_outdated`."""
 
     def __init__(
         self, name: str, coordinator: QueueCoordinator, view: ClusterView, wake: Callable[[], None]
     ) -> None:
         self._name, self._coordinator, self._view, self._wake = name, coordinator, view, wake
         self._closed: asyncio.Event | None = None
-        """It exists once a message waits for the next store."""
+        """An event that is set when this store is closed.
+
+        It exists once a publish waits for the next store.
+        """
         self._leading = coordinator.leading()
         self._leading.on_end[wake] = None
 

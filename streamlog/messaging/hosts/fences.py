@@ -1,7 +1,8 @@
 """Deletes a stored queue that is empty or unused, without losing what arrives meanwhile.
 
-A seal in the host's memory would not be enough. After a failover, the next host could confirm messages
-and accept consumers while the deletion is still on its way. So a deletion has three steps:
+Blocking the queue only in its host's memory would not be enough. After a failover, the next host
+could confirm messages and accept consumers while the deletion is still on its way. So a deletion has
+three steps:
 
 1. The host puts a *fence* on the queue's entry in the catalog. No node serves the queue after that.
 2. It proves that it is still the host, reads to the end of the topic, and checks its condition again.
@@ -31,13 +32,16 @@ EMPTY_MS: Final = 60_000
 
 
 async def delete_sealed(mirror: Mirror, queue: Queue, fence: int) -> None:
-    """Take the third step. A queue that was sealed without a fence is deleted in any case."""
+    """Delete a queue from the catalog if it still has this fence. With fence 0, delete it in any case."""
     action = ACTION_DELETE_IF_UNUSED if fence else ACTION_DELETE
     await mirror.execute(action, queue._replace(fence=fence))
 
 
 class Fences:
-    """Sets and checks fences for the hosts of one node. Its methods raise StreamlogError."""
+    """Sets and checks the fences that block a queue during a conditional deletion.
+
+    Raises StreamlogError.
+    """
 
     def __init__(self, mirror: Mirror, view: ClusterView, random: Random) -> None:
         self._mirror, self._view, self._random = mirror, view, random
@@ -52,7 +56,7 @@ class Fences:
             raise unavailable(f"queue {queue.name!r} may be about to be deleted")
 
     async def wait(self, current: Callable[[], Queue]) -> None:
-        """Wait until the messages that are stored by now may be confirmed.
+        """Wait until the queue is known to have no fence, so that stored messages may be confirmed.
 
         Failing at once would make the publisher repeat them, which some queues store twice.
         """
@@ -61,11 +65,11 @@ class Fences:
             self.check(current())
 
     async def lift(self, queue: Queue) -> None:
-        """Call off a deletion."""
+        """Remove a queue's fence, which cancels its deletion."""
         await self._mirror.execute(ACTION_FENCE, queue._replace(fence=0))
 
     async def put(self, queue: Queue, store: Store) -> int:
-        """Take the first two steps, except for checking the condition, and return the fence.
+        """Fence a queue, confirm that this node still hosts it, catch up, and return the fence.
 
         Return 0 for a transient queue, which never gets another host, and in an older cluster.
         """
@@ -83,7 +87,10 @@ class Fences:
         return fence
 
     async def delete_if_empty(self, queue: Queue, store: Store) -> None:
-        """Take all three steps for a list. The host must deliver nothing meanwhile."""
+        """Fence a Redis list, and delete it if it is still empty.
+
+        The host must deliver nothing meanwhile.
+        """
         fence = await self.put(queue, store)
         if not (store.ready or store.has_leases):
             await delete_sealed(self._mirror, queue, fence)

@@ -19,11 +19,11 @@ from streamlog.model.messaging.envelope import group_id
 BUCKETS: Final = 4_096
 PARKED_MAX: Final = 1_000
 PARKED_BYTES_MAX: Final = 4 << 20
-"""The queue waits for its busy consumers once it has parked either amount."""
+"""The queue stops taking messages once it has parked this many bytes, or PARKED_MAX messages."""
 
 
 class Groups:
-    """The message groups of one queue."""
+    """Assigns one queue's message groups (JMSXGroupID) to consumers, and parks messages for busy ones."""
 
     def __init__(self) -> None:
         self._owners: dict[int, Consumer] = {}
@@ -32,7 +32,7 @@ class Groups:
 
     @property
     def is_full(self) -> bool:
-        """Whether no further messages should be taken."""
+        """Whether so many messages are parked that the queue should take no more."""
         return self.parked >= PARKED_MAX or self._parked_bytes >= PARKED_BYTES_MAX
 
     def restore(self, consumer: Consumer, buckets: Iterable[int]) -> None:
@@ -44,7 +44,10 @@ class Groups:
     def deal(
         self, messages: Sequence[Taken], free: Sequence[Consumer]
     ) -> dict[Consumer, list[Taken]]:
-        """Divide messages, for all of which the free consumers have credit."""
+        """Divide messages among consumers by their groups, and park those whose consumer is busy.
+
+        The `free` consumers together must have credit for all the messages.
+        """
         hands: dict[Consumer, list[Taken]] = {}
         turns = (each for each in cycle(free) if len(hands.get(each, ())) < each.credit)
         for each in messages:
@@ -64,7 +67,7 @@ class Groups:
         return hands
 
     def unpark(self) -> dict[Consumer, list[Taken]]:
-        """Return the parked messages for which their consumers now have credit."""
+        """Remove and return the parked messages for which their consumers now have credit."""
         hands = {}
         for to, waiting in list(self._parked.items()):
             if to.credit:
@@ -80,7 +83,7 @@ class Groups:
         return [each.receipt for waiting in self._parked.values() for each in waiting]
 
     def forget_parked(self) -> None:
-        """Take note that the parked messages have returned to the queue."""
+        """Forget the parked messages, because they were returned to the queue."""
         self._parked, self.parked, self._parked_bytes = {}, 0, 0
 
     def _owner(self, bucket: int) -> Consumer | None:

@@ -3,7 +3,8 @@
 Publishes are stored as they arrive. All other requests are handled one after another, by a task that
 exists only while there is work. No consumer can therefore come or go in the middle of a delivery.
 
-Invariant: every taken message is held by one attachment, is parked, or is leaving through the backlog.
+Invariant: every taken message is unsettled on one link, is parked, or waits to be forwarded by the
+backlog.
 """
 
 from __future__ import annotations
@@ -39,31 +40,33 @@ from streamlog.v1 import queue_service_pb2 as native
 DELIVERY_MESSAGES: Final = 1_000
 RETRY_MS: Final = 100
 STORING_MS: Final = 1_000
-"""A message does not expire in this time if a consumer was waiting for it, even with a TTL of 0."""
+"""The time allowed for storing a message that a consumer waits for. It does not expire meanwhile."""
 TIMER_MS_MAX: Final = 60_000
 """The longest sleep until an expiry, because the wall clock may be corrected meanwhile."""
 
 
 class Surroundings(Protocol):
-    """The services that a node gives its hosts."""
+    """The services that a node provides to the hosts of its queues."""
 
     clock: Clock
     fences: Fences
     forwarder: Forwarder
 
-    async def open_store(
-        self, queue: Queue, wake: Callable[[], None], *, is_first: bool
-    ) -> Store: ...
+    async def open_store(self, queue: Queue, wake: Callable[[], None], *, is_first: bool) -> Store:
+        """Open the store that holds a queue's messages. The store calls `wake` when there is work."""
 
-    def fullest_subscription(self, user: str) -> Host: ...
+    def fullest_subscription(self, user: str) -> Host:
+        """Return the host of the user's transient subscription that uses the most memory."""
 
-    def delete_soon(self, queue: Queue, fence: int = 0) -> None: ...
+    def delete_soon(self, queue: Queue, fence: int = 0) -> None:
+        """Delete a queue from the catalog in the background, unless its fence is lifted."""
 
-    def ended(self, host: Host, error: StreamlogError) -> None: ...
+    def ended(self, host: Host, error: StreamlogError) -> None:
+        """Clean up after a host that has ended with this error."""
 
 
 class Host:
-    """One queue at its host."""
+    """Runs one queue on its node. It stores publishes, and delivers to the consumers of all nodes."""
 
     _backlog: Backlog
 
@@ -82,7 +85,7 @@ class Host:
         self._is_open = self._is_running = self._is_woken = self.is_sealed = False
         self.has_ended, self._publishes = False, 0
         self._fence = 0
-        """The fence behind which this host has sealed the queue, if it needed one."""
+        """The deletion fence that this host has put on the queue, or 0."""
         self._timer: asyncio.TimerHandle | None = None
         self._timer_ms = self._waiting_since_ms = inf
         self.lifetime = Lifetime(queue, node.clock)
@@ -96,7 +99,7 @@ class Host:
 
     @property
     def needs_store(self) -> bool:
-        """Whether the next turn opens a store."""
+        """Whether the host must open a store, because it has none or an outdated one."""
         return not self._is_open or self._backlog.store.is_outdated
 
     @property
@@ -105,7 +108,7 @@ class Host:
         return self._backlog.store.ready + (self.groups.parked if self.groups else 0)
 
     def receive(self, attachment: Attachment, request: pb.CarryRequest) -> None:
-        """Take a link's next request."""
+        """Accept a link's next request. A publish starts at once, and all others are queued in order."""
         if self.has_ended:
             return
         match request.WhichOneof("action"):
@@ -126,7 +129,7 @@ class Host:
         self.wake()
 
     def wake(self) -> None:
-        """Have the host look for work."""
+        """Make sure that the host's task runs and checks for work."""
         self._is_woken = True
         if not (self._is_running or self.has_ended):
             self._is_running = True
@@ -168,6 +171,7 @@ class Host:
         self._is_running = False
 
     async def _turn(self) -> None:
+        """Handle the queued requests, deliver messages, and apply expiry and deletion when unused."""
         if self.needs_store:
             await self._open_store()
         self._check_store()
@@ -235,7 +239,8 @@ class Host:
             count = min(sum([each.credit for each in turn]), DELIVERY_MESSAGES)
             as_of_ms = int(max(min(self._waiting_since_ms, now_ms), now_ms - STORING_MS))
             if not (taken := await self._backlog.take(count, as_of_ms)):
-                self._wake_at(self._clock.monotonic_ms() + RETRY_MS)  # It may be paused.
+                # The native queue may be paused.
+                self._wake_at(self._clock.monotonic_ms() + RETRY_MS)
                 break
             self._check_store()
             self.consumers.send((groups.deal if groups else deal)(taken, turn))
@@ -245,7 +250,7 @@ class Host:
         self._waiting_since_ms = min(self._waiting_since_ms, now_ms) if is_waiting else inf
 
     async def _return_parked(self) -> None:
-        """Put the parked messages back, behind any earlier ones that return too."""
+        """Requeue the parked messages, so that they stay behind earlier ones that are also requeued."""
         if self.groups and self.groups.parked:
             await self._backlog.settle(self.groups.receipts(), native.DISPOSITION_RELEASE)
             self.groups.forget_parked()
@@ -253,6 +258,7 @@ class Host:
     # Links.
 
     def _add_recipient(self, attachment: Attachment) -> None:
+        """Record that a link may hold messages, so that the next host waits for the link's node."""
         if recipients := self._backlog.store.recipients:
             recipients.add(attachment.member, attachment.link)
 
@@ -265,11 +271,13 @@ class Host:
         return is_added
 
     async def _attach(self, attachment: Attachment, request: pb.CarryRequest) -> None:
+        """Register a link with the consumers and unsettled messages that it had at the former host."""
         told, store = request.attach, self._backlog.store
         attachment.held = dict.fromkeys(told.held)
         if told.held:
             self._add_recipient(attachment)
-        for earlier in list(self.attachments):  # This host may not know yet that it has broken.
+        # This host may not know yet that the node's earlier link has broken.
+        for earlier in list(self.attachments):
             if earlier.member == attachment.member and earlier.link < attachment.link:
                 earlier.held = {r: None for r in earlier.held if r not in attachment.held}
                 await self._detach(earlier)
@@ -281,6 +289,7 @@ class Host:
         self._reply(attachment, request, pb.CarryResponse(topics=store.topics, cancelled=refused))
 
     async def _detach(self, attachment: Attachment) -> None:
+        """Remove a link with its consumers, and requeue its unsettled messages."""
         if self._sessions:
             self._sessions.detach(attachment)
         if attachment.consumers or attachment.held:
@@ -296,6 +305,7 @@ class Host:
         self.attachments.pop(attachment, None)
 
     async def _update(self, attachment: Attachment, update: pb.Update) -> None:
+        """Apply a link's cancellations, credit and settlements."""
         if attachment not in self.attachments:
             return
         if update.verdicts:
@@ -357,6 +367,7 @@ class Host:
         attachment: Attachment,
         request: pb.CarryRequest,
     ) -> None:
+        """Run the handler of a request, and reply with its response or its error."""
         if self.has_ended or attachment not in self.attachments:
             return
         try:
@@ -373,6 +384,7 @@ class Host:
         to.send(response)
 
     def _check_usable(self, *, needs_counts: bool) -> None:
+        """Raise a retriable error if the queue is being deleted, or needed counts are unknown."""
         if self.is_sealed:
             raise unavailable(f"queue {self.queue.name!r} is being deleted")
         self._node.fences.check(self.queue)
@@ -421,6 +433,10 @@ class Host:
             raise self._refusal(Reason.INVALID_REQUEST, why)
 
     async def _answer(self, to: Attachment, request: pb.CarryRequest) -> pb.CarryResponse | None:
+        """Answer a request other than a publish, an update or a session call.
+
+        None means a later reply.
+        """
         backlog, store, response = self._backlog, self._backlog.store, pb.CarryResponse()
         if request.query == pb.QUERY_FLUSH:
             await self._end_if_unused()
@@ -460,7 +476,7 @@ class Host:
         response.messages = self.ready
         return response
 
-    # The end of the queue.
+    # Deleting the queue.
 
     @property
     def is_subscription(self) -> bool:
@@ -472,7 +488,7 @@ class Host:
         )
 
     def give_up(self) -> None:
-        """Have the queue deleted, which cancels its consumers."""
+        """Delete the queue of a subscriber that is too slow, which cancels its consumers."""
         if not self.is_sealed:
             self._node.forwarder.counters["dropped"] += self.ready
             self._seal()
@@ -480,7 +496,8 @@ class Host:
     async def _end_if_unused(self) -> None:
         if self.consumers.all or self.is_sealed:
             return
-        if not self.queue.queue_id:  # Only its links keep a queue without an entry here.
+        if not self.queue.queue_id:
+            # A queue without a catalog entry is hosted only while it has links.
             if not self.attachments or (self.queue.node and self.lifetime.was_consumed):
                 self.end(self._refusal(Reason.UNKNOWN_QUEUE, "has ended"))
             return
@@ -490,6 +507,7 @@ class Host:
             self._wake_at(end_ms)
 
     async def _seal_if(self, seal: pb.Seal) -> None:
+        """Seal the queue for a deletion, after checking any conditions that it be unused or empty."""
         fence = 0
         if seal.if_unused or seal.if_empty:
             self._check_conditions(seal)
@@ -506,11 +524,12 @@ class Host:
             raise unavailable(f"queue {self.queue.name!r} waits for its consumers after a failure")
 
     def _seal(self, fence: int = 0) -> None:
+        """Stop serving the queue, and have it deleted from the catalog."""
         self.is_sealed, self._fence = True, fence
         self._node.delete_soon(self.queue, fence)
 
     async def _review_fence(self) -> None:
-        """Resume if this host's fence is gone, and lift any other fence."""
+        """Resume serving if this host's deletion fence was lifted, and lift any other host's fence."""
         if self._fence and self._fence != self.queue.fence:
             self.is_sealed, self._fence = False, 0
         if self.queue.fence and not self.is_sealed:

@@ -1,7 +1,7 @@
 """Starts and ends the hosts of one node, and connects the links of all nodes to them.
 
 A stored queue has a host even while nobody uses it, because its messages may expire. The node that
-coordinates a deleted queue also deletes what that queue has left.
+coordinates a deleted queue also deletes its topic and its native queue.
 """
 
 from __future__ import annotations
@@ -39,12 +39,12 @@ from streamlog.serving.error_mapping import to_proto
 
 LOOK_S: Final = 0.25
 STARTS_MAX: Final = 50
-"""The most idle queues of one coordinator that get their hosts in one round."""
+"""The most hosts of idle queues that are started in one round, for each coordinator."""
 DELETIONS_MAX: Final = 16
 
 
 class Hosts:
-    """The hosts of one node, by the names of their native queues."""
+    """Starts and stops the hosts of the queues on one node, and deletes the storage of deleted queues."""
 
     def __init__(
         self,
@@ -58,15 +58,17 @@ class Hosts:
         self._settings, self._mirror, self._storage = settings, mirror, storage
         self.forwarder, self.clock, self.fences = forwarder, clock, fences
         self.running: dict[str, Host] = {}
+        """The running hosts, by the names of their native queues."""
         self.failures: dict[str, str] = {}
-        """Why each of this node's stored queues that has no host has lost it."""
+        """The error with which each stored queue's host has ended, until the queue has a host again."""
         self.reply_queues: dict[str, Queue] = {}
         """The queues of this node's consumers of direct replies, which the catalog does not have."""
         self.memory = Shares(NODE_BYTES_MAX)
         self._stored: dict[str, Queue | Leftover] = {}
         self._unsorted: dict[str, None] = {}
+        """The names in `_stored` whose coordinators have not been looked up yet."""
         self._unhosted: dict[PartitionId, dict[str, None]] = {}
-        """The names in `_stored` that this node may have to look after, by their coordinator."""
+        """The names in `_stored` that may need a host or a deletion, by coordinator partition."""
         self._deleting: dict[str, None] = {}
         self._changes, self._tasks = Changes(), TaskOwner(log_failure)
         mirror.watchers.append(self._follow)
@@ -85,7 +87,7 @@ class Hosts:
         return self.running[name]
 
     def find(self, told: pb.Attach) -> Host:
-        """Return the host that a link asks for. Raises StreamlogError."""
+        """Return the host of the queue to which a link wants to attach. Raises StreamlogError."""
         mirror, queue = self._mirror, Queue(told.vhost, told.queue)
         if not mirror.is_current:
             raise unavailable("the queue's node cannot reach the messaging catalog")
@@ -103,7 +105,7 @@ class Hosts:
         raise unavailable(f"node {mirror.caller.node} does not host queue {told.queue!r}")
 
     def check_unowned(self, name: str) -> None:
-        """Raise RESOURCE_RESERVED if a stored queue needs the topic or native queue of this name."""
+        """Raise RESOURCE_RESERVED if the topic or native queue of this name belongs to a stored queue."""
         if isinstance(queue := self._stored.get(name), Queue):
             kind = "exchange" if queue.forward_to else "queue"
             raise StreamlogError(
@@ -172,13 +174,14 @@ class Hosts:
             self._look_after(new.stored_name, at_once=True)
 
     def _look_after(self, name: str, *, at_once: bool = False) -> None:
+        """Have `run` check whether a stored queue needs a host or a deletion on this node."""
         if name in self._stored:
             self._unsorted[name] = None
         if at_once:
             self._changes.notify()
 
     async def run(self) -> None:
-        """Look after the stored queues that this node coordinates, until this is cancelled."""
+        """Start hosts and delete leftovers for the queues that this node coordinates, until cancelled."""
         while True:
             await self._changes.until(lambda: self._unsorted, LOOK_S)
             try:
@@ -200,6 +203,7 @@ class Hosts:
                 host.wake()
 
     def _start_some(self, names: dict[str, None]) -> None:
+        """Start the hosts or the deletions for up to STARTS_MAX of these names."""
         for name in list(islice(names, STARTS_MAX)):
             del names[name]
             entry, host = self._stored.get(name), self.running.get(name)
@@ -221,7 +225,7 @@ class Hosts:
 
 
 class Switchboard:
-    """Passes the requests of one node's links to the hosts of their queues, or to the relay."""
+    """Passes one node's requests to the hosts of their queues, or to the relay of live messages."""
 
     def __init__(
         self, hosts: Hosts, relay: Relay, send: Callable[[pb.CarryResponse], None]
@@ -230,7 +234,10 @@ class Switchboard:
         self._links: dict[int, tuple[Host, Attachment]] = {}
 
     def receive(self, request: pb.CarryRequest) -> None:
-        """Take the next request."""
+        """Pass a request to the host that its link is attached to.
+
+        A request without an action ends the link.
+        """
         link, action = request.link, request.WhichOneof("action")
         if action == "live":
             self._relay.receive(request, self._send)

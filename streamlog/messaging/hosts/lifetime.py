@@ -20,7 +20,7 @@ RETURN_MS: Final = 1_000 * SILENCE_S
 
 
 class Lifetime:
-    """Remembers when one queue was last used, since its host started."""
+    """Tracks when a queue was last used, and decides when it is deleted automatically."""
 
     def __init__(self, queue: Queue, clock: Clock) -> None:
         self._now_ms, self.was_consumed = clock.monotonic_ms, False
@@ -29,28 +29,28 @@ class Lifetime:
         self._kept_until_ms = self._used_ms + (RETURN_MS if queue.was_consumed else 0)
 
     def note_use(self) -> None:
-        """Start the time without use again."""
+        """Restart the queue's idle time."""
         self._used_ms = self._now_ms()
 
     def note_lost_consumer(self) -> None:
-        """Give a consumer whose link has broken the time to return."""
+        """Keep the queue for RETURN_MS, so that a consumer whose link has broken can return."""
         self.note_use()
         self._kept_until_ms = self._used_ms + RETURN_MS
 
     def awaits_consumers(self, store: Store) -> bool:
-        """Return whether a consumer may still be on its way back after a failure."""
+        """Return whether a consumer may still reconnect after a failure."""
         inherited_until_ms = self._started_ms + (RETURN_MS if store.is_inherited else 0)
         return self._now_ms() < max(self._kept_until_ms, inherited_until_ms)
 
     def end_ms(self, queue: Queue) -> float:
-        """Return when the queue ends if it stays without consumers."""
+        """Return when the queue is deleted if it stays without consumers."""
         is_abandoned = queue.auto_delete and (self.was_consumed or queue.was_consumed)
         return max(self._used_ms + (0 if is_abandoned else self._expires_ms), self._kept_until_ms)
 
     async def review_list(
         self, queue: Queue, store: Store, fences: Fences, consumers: int
     ) -> float:
-        """Delete a list that has stayed empty and unused. Return the time for the next review."""
+        """Delete a Redis list that has stayed empty and unused. Return the time of the next check."""
         now_ms = self._now_ms()
         if consumers or store.ready or store.has_leases:
             self._used_ms = now_ms

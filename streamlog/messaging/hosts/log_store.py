@@ -51,7 +51,10 @@ class TrimPace:
 
 
 class LogStore(Store):
-    """Works on a running native queue. `own` is the partition that belongs to it, if it has one."""
+    """A store that keeps its messages in a running native queue.
+
+    `own` is the partition of the queue's own topic. It is None if the queue reads other topics.
+    """
 
     def __init__(
         self,
@@ -67,11 +70,14 @@ class LogStore(Store):
         self._pace, self._taken_bytes = pace, 0
         self._trimmed_to, self._is_trim_due = 0, False
         self._transactions_seen = 1
-        """It is 0 while the topic is known to have no record of an unfinished transaction."""
+        """A count of transactional appends.
+
+        It is 0 while no transaction is known to be open in the topic.
+        """
         self._seen: set[bytes] = set()
         """The receipts of the taken messages that a client may have had before."""
         self._unseen: set[bytes] = set()
-        """The messages that have returned without reaching a client. The native queue marks those too."""
+        """The messages that returned without reaching a client, yet are marked as redelivered."""
         self._trim_soon()
 
     @property
@@ -129,16 +135,19 @@ class LogStore(Store):
         return self._as_taken(await self._worker.lease(count))
 
     def session_index(self, wake: Callable[[], None]) -> SessionIndex:
-        """Begin to index the messages by session."""
+        """Create and return an index of the queue's messages by message session."""
         return self._worker.session_index(self._queue.sessions, wake)
 
     @property
     def is_paused(self) -> bool:
-        """Whether `take_these` would take nothing for now."""
+        """Whether the queue cannot deliver for now, so that `take_these` would return nothing."""
         return self._worker.is_paused
 
     async def take_these(self, ids: Sequence[int]) -> list[Taken]:
-        """Take messages by their ids in the index. Each delivery is committed, so counts are exact."""
+        """Take messages by their ids in the session index.
+
+        Each such delivery is committed first, so delivery counts are exact.
+        """
         taken = self._as_taken(await self._worker.lease_these(ids))
         return [each._replace(redelivered=each.deliveries > 1) for each in taken]
 
@@ -148,6 +157,7 @@ class LogStore(Store):
         return [self._with_mark(each) if each.redelivered else each for each in taken]
 
     def _with_mark(self, taken: Taken) -> Taken:
+        """Clear the redelivered flag of a message that has never reached a client."""
         was_unseen = (message := message_of(taken.receipt)) in self._unseen
         self._unseen.discard(message)
         if was_unseen and taken.deliveries == 1:

@@ -29,7 +29,7 @@ _RECEIPT: Final = struct.Struct(">hQQ")
 
 
 class _Message(NamedTuple):
-    """A message. The first two fields are its place in the order."""
+    """A message in memory. Tuples sort by their first two fields, which gives the delivery order."""
 
     negated_priority: int
     id: int
@@ -39,7 +39,7 @@ class _Message(NamedTuple):
 
 
 class MemoryStore(Store):
-    """The messages count against their owner's share of the node's memory for transient queues."""
+    """The store of a transient queue. Its messages count against their owner's share of memory."""
 
     def __init__(self, max_priority: int, memory: Shares, owner: str) -> None:
         self._max_priority, self._memory, self._owner = max_priority, memory, owner
@@ -51,7 +51,7 @@ class MemoryStore(Store):
 
     @property
     def used_percent(self) -> int:
-        """How much of the limit for one queue the messages take."""
+        """The size of the messages, as a percentage of QUEUE_BYTES_MAX."""
         return 100 * self.size_bytes // QUEUE_BYTES_MAX
 
     @property

@@ -1,7 +1,8 @@
 """Gives each message session of a queue to one holder at a time, and delivers its messages in order.
 
-A holder is a consumer with a random *token*. Its lock is committed before it hears of it, and the
-next host honours each stored lock for its full duration. A lock therefore does not depend on a link.
+A holder is a consumer with a random *token*. A lock is committed before its holder is notified, and
+the next host honours each stored lock for its full duration. A lock therefore does not depend on a
+link.
 
 Invariant: the messages of a lock that has ended return before any others are delivered.
 """
@@ -33,7 +34,7 @@ DRIFT: Final = 1.1
 """A lock lasts longer at the host by this factor, because its holder's clock may be slower."""
 
 Answer = Callable[[pb.CarryResponse], None]
-"""Sends a response once all decisions so far are committed."""
+"""A function that sends a response once all decisions so far are committed."""
 
 
 class _Lock(NamedTuple):
@@ -48,7 +49,7 @@ def lock_lost() -> StreamlogError:
 
 
 class Sessions:
-    """The sessions of one queue. The host calls one method at a time."""
+    """The locks and deliveries of one queue's message sessions. The host calls one method at a time."""
 
     def __init__(
         self,
@@ -62,11 +63,11 @@ class Sessions:
         self._store, self._backlog, self._clock = store, backlog, clock
         self._index = store.session_index(wake)
         self._locks: dict[int, _Lock] = {}
-        """The locks by token, in the order of their ends."""
+        """The locks by token, in the order in which they expire."""
         self._waiting: dict[int, tuple[Attachment, Answer]] = {}
         """The calls that wait for the next available session, by token."""
         self._ended: dict[str, native.Disposition] = {}
-        """The sessions whose messages have yet to return from a former holder."""
+        """The sessions whose former holder's messages must be requeued, each with the disposition."""
         for session, token in self._index.stored.locks.items():
             self._extend(token, session)
 
@@ -76,7 +77,10 @@ class Sessions:
         self._waiting.clear()
 
     def call(self, attachment: Attachment, request: pb.SessionCall, answer: Answer) -> None:
-        """Answer a call, now or later. Any call may be repeated. Raises StreamlogError."""
+        """Answer a session call, now or when a session becomes available. Raises StreamlogError.
+
+        Any call may be repeated.
+        """
         token, response = request.token, pb.CarryResponse()
         action, lock = request.WhichOneof("action"), self._locks.get(token)
         if action == "list_from":
@@ -127,7 +131,10 @@ class Sessions:
         return pb.CarryResponse(sessions=[session])
 
     async def serve(self, consumers: Consumers) -> float:
-        """Hand out sessions and some messages. Return the monotonic time for the next turn."""
+        """Expire locks, grant waiting accepts, and deliver.
+
+        Return the monotonic time of the next round.
+        """
         await self._index.catch_up()
         while self._next_end_ms() <= self._clock.monotonic_ms():
             self.release(next(iter(self._locks)), native.DISPOSITION_NACK)
@@ -159,7 +166,7 @@ class Sessions:
             await self._backlog.settle(receipts, native.DISPOSITION_REJECT)
 
     async def _deliver(self, consumers: Consumers) -> float:
-        """Serve the holders in turn, with one commit for all of them."""
+        """Deliver the next messages of each locked session to its holder, with one commit for all."""
         holders: dict[str, Consumer] = {}
         ids: list[int] = []
         for each in consumers.next(len(consumers.all)):

@@ -1,8 +1,8 @@
 """Creates and deletes the topic and the native queue behind a stored queue, at its coordinator.
 
-The catalog is the truth. Whoever hosts a queue creates what is missing, so no step needs to be
-atomic. In a cluster with many queues, that waits for the queue's first message (ADR 76). All methods
-may be repeated, and raise StreamlogError.
+The catalog is the source of truth. Whoever hosts a queue creates what is missing, so no step needs to
+be atomic. In a cluster with many queues, that waits for the queue's first message (ADR 76). All
+methods may be repeated, and raise StreamlogError.
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ class Storage:
         return topic.topic_id, partition_of(name, len(topic.partitions))
 
     def coordinator(self, partition: PartitionId) -> QueueCoordinator | None:
-        """Return this node's coordinator of that partition, if it leads."""
+        """Return this node's coordinator of a partition of `__queues`, or None unless it leads."""
         placed = self._view.partition(*partition)
         found = placed and self._coordinators.coordinator(placed.group_id)
         return found if found and found.leads else None
@@ -79,7 +79,7 @@ class Storage:
         return bool(self.coordinator((topic.topic_id, partition_of(name, len(topic.partitions)))))
 
     def check_unused(self, queue: Queue) -> None:
-        """Refuse a new queue whose topic somebody else has created, because it would consume that."""
+        """Refuse a new queue whose topic has another purpose, because the queue would consume it."""
         topic = self._view.topic(queue.stored_name)
         if topic and (len(topic.partitions) > 1 or self._view.purpose_of(topic) != QUEUE):
             why = f"queue {queue.name!r} needs the topic {topic.name}, which has another purpose"
@@ -92,7 +92,10 @@ class Storage:
         return None if changed is None else changed.values()
 
     async def open(self, queue: Queue, wake: Callable[[], None], *, may_defer: bool) -> Store:
-        """Return the store of a stored queue, or of a native one, which has no id."""
+        """Return the store of a stored or a native queue, creating what is missing behind it.
+
+        With `may_defer`, a queue that has never had a message may get an `EmptyStore` instead.
+        """
         name = native_name(queue)
         needs_log = queue.forward_to or queue_options(queue.arguments).requires_session
         if may_defer and not needs_log and (empty := await self._empty(name, wake)):
@@ -122,6 +125,7 @@ class Storage:
         return store
 
     async def _empty(self, name: str, wake: Callable[[], None]) -> EmptyStore | None:
+        """Return an `EmptyStore`, or None if the queue already has a topic or a native queue."""
         coordinator = await self._coordinator_of(name)
         if name in coordinator.state or self._view.topic(name):
             return None
@@ -151,7 +155,7 @@ class Storage:
         return None
 
     async def _create_topic(self, name: str, user: str) -> None:
-        """Prefer the nodes of the queue's coordinator, which saves each message two network hops."""
+        """Create a queue's topic, preferably on its coordinator's nodes, which saves two network hops."""
         beside = self._view.partition(*await self.partition_of(name))
         nodes, settings = beside.node_ids if beside else (), self._view.settings_for(QUEUE)
         fits = len(nodes) == self._cluster.operations.default_replication_factor
@@ -173,7 +177,7 @@ class Storage:
             await self._cluster.wait_for_topic(name, NEW_TOPIC_MS)
 
     async def delete(self, leftover: Leftover) -> None:
-        """Delete what a queue has left, and then its entry, which frees the queue's name."""
+        """Delete a deleted queue's topic and native queue, and then the entry that blocks its name."""
         name, mirror = leftover.stored_name, self._mirror
         native, topic = await self._native(name), self._view.topic(name)
         # If the entry still exists after this, neither belongs to a later queue of the same name.
@@ -184,7 +188,8 @@ class Storage:
             await native.delete(pb.DeleteQueueRequest())
         if leftover.has_topic and topic is not None:
             await self._cluster.delete_topic(name, topic_id=topic.topic_id)
-        elif leftover.has_topic:  # This fails if this node merely has not heard of the topic yet.
+        elif leftover.has_topic:
+            # A trial creation fails if the topic exists but this node's metadata lags.
             try:
                 await self._cluster.create_topic(name, partition_count=1, validate_only=True)
             except StreamlogError as error:
@@ -194,7 +199,10 @@ class Storage:
 
 
 def _creation(queue: Queue) -> pb.CreateQueueRequest:
-    """Describe the native queue. It has no owner, because the core checks permissions itself."""
+    """Return the request that creates the native queue behind a stored queue.
+
+    The native queue has no owner, because the messaging core checks permissions itself.
+    """
     levels = min(queue_options(queue.arguments).max_priority + 1, PRIORITIES)
     definition = pb.QueueDefinition(
         bindings=[pb.Binding(topic=queue.source_topic or queue.stored_name)],

@@ -1,4 +1,4 @@
-"""Defines what a host needs from the place that keeps its queue's messages."""
+"""Defines the interface of the stores in which a queue's host keeps the messages."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from streamlog.v1.record_pb2 import Record
 
 
 class Taken(NamedTuple):
-    """A message that waits for its settlement."""
+    """A message that was taken from a store and is not settled yet."""
 
     receipt: bytes
     record: Record
@@ -26,7 +26,7 @@ class Taken(NamedTuple):
 class Store:
     """Keeps messages in order of priority and arrival. Its coroutines raise StreamlogError.
 
-    The methods here are those of a store that has neither messages nor a log.
+    The default methods behave like a store without messages and without a log.
     """
 
     topics: Sequence[str] = ()
@@ -43,7 +43,10 @@ class Store:
 
     @property
     def has_offers(self) -> bool:
-        """Whether some of the ready messages can be taken now. The store wakes its host for the rest."""
+        """Whether a ready message can be taken now.
+
+        The store wakes its host when more become available.
+        """
         return self.ready > 0
 
     @property
@@ -53,7 +56,10 @@ class Store:
 
     @property
     def withholds(self) -> bool:
-        """Whether the former host's messages are not accounted for. The store then wakes its host."""
+        """Whether the former host's unsettled messages are still unknown.
+
+        The store wakes its host once they are known.
+        """
         return False
 
     @property
@@ -111,19 +117,25 @@ class Store:
         """Release everything, because the host has ended."""
 
     def retry(self, receipts: Sequence[bytes], delay_ms: int, *, has_failed: bool) -> None:
-        """Return messages that a client has seen. Only a store with a log can delay them."""
+        """Requeue messages that a client has seen, after a delay.
+
+        Only a store with a log can delay them.
+        """
         self.settle(receipts, DISPOSITION_NACK)
 
     def when_committed(self, call: Callable[[], None], *, at_once: bool = False) -> None:
-        """Call a function when the settlements so far are safe, or when the store has ended."""
+        """Call a function once the settlements so far are committed, or when the store has ended."""
         call()
 
     async def is_decided(self) -> bool:
-        """Wait a while for the transactions whose messages `ready` counts. Return whether they ended."""
+        """Wait briefly for the open transactions whose messages `ready` counts.
+
+        Return whether all ended.
+        """
         return True
 
     async def claim(self, receipts: Sequence[bytes]) -> None:
-        """Keep messages that were taken at the former host."""
+        """Take over the unsettled messages that a link received from the former host."""
 
     async def catch_up(self) -> None:
-        """Offer the messages that were stored before this call."""
+        """Read to the end of the log, so that all messages stored before the call can be taken."""

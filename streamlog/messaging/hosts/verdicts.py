@@ -1,9 +1,9 @@
-"""Answers verdicts, which are settlements whose clients wait to hear whether they took effect.
+"""Answers confirmed settlements, whose clients wait to learn whether they took effect.
 
-An ordinary acknowledgement counts even after the message has gone to another consumer. A verdict
-does not.
+An ordinary acknowledgement counts even after the message has gone to another consumer. A confirmed
+settlement does not. Its protobuf message is named `Verdict`.
 
-Invariant: a verdict is confirmed only after its commit, and after its dead letter is stored.
+Invariant: a settlement is confirmed only after its commit, and after its dead letter is stored.
 """
 
 from __future__ import annotations
@@ -20,15 +20,18 @@ from streamlog.v1.record_pb2 import Record
 
 
 class Verdicts:
-    """The unanswered verdicts of one queue."""
+    """The confirmed settlements of one queue that have not been answered yet."""
 
     def __init__(self, store: Store) -> None:
         self._store = store
         self._open: dict[bytes, tuple[Attachment | None, bytes]] = {}
-        """The sender of each verdict and the headers for its dead letter, by receipt."""
+        """The link that sent each settlement, and the headers for its dead letter, by receipt."""
 
     def admit(self, sender: Attachment, update: pb.Update) -> None:
-        """Turn an update's valid verdicts into ordinary settlements. This may be repeated."""
+        """Add an update's confirmed settlements to its ordinary ones, or report their messages as lost.
+
+        This may be repeated.
+        """
         lost = []
         for each in update.verdicts:
             if each.outcome and self._store.is_taken(each.receipt):
@@ -46,7 +49,7 @@ class Verdicts:
         self._open |= dict.fromkeys(receipts, (None, Envelope(headers=headers).record(b"")))
 
     def letter_of(self, taken: Taken) -> Record:
-        """Return a message's record with the headers that its verdict adds."""
+        """Return a message's record, with the headers that its consumer added when it rejected it."""
         if not (headers := self._open.get(taken.receipt, (None, b""))[1]):
             return taken.record
         given = Envelope.of(Record.FromString(headers)).headers or {}
@@ -54,7 +57,10 @@ class Verdicts:
         return Record.FromString(message.record(taken.record.value))
 
     def answer(self, receipts: Iterable[bytes], lost: Container[bytes] = ()) -> None:
-        """Answer the verdicts on these messages after the next commit, unless they are still leaving."""
+        """Confirm the settlements of these messages after the next commit.
+
+        Messages that still wait to be dead-lettered are left for a later call.
+        """
         responses: dict[Attachment, pb.CarryResponse] = {}
         for receipt in receipts:
             if receipt in self._open and not self._store.is_taken(receipt):

@@ -1,7 +1,8 @@
-"""Attaches one connection to the hubs that keep its session, and carries its operations there.
+"""Attaches one MQTT connection to the hubs that keep its session, and sends its operations there.
 
-A session is at its home, unless it was created before sessions were spread. Shared subscriptions are
-at the central hub, so a session elsewhere that joins one has a *guest* there (ADR 77).
+A session is kept by its *home* hub, unless it was created before sessions were spread over several
+hubs. Shared subscriptions are kept by the central hub. A session of another hub that joins one
+therefore gets a *guest* session at the central hub (ADR 77).
 """
 
 from __future__ import annotations
@@ -25,11 +26,11 @@ from streamlog.model.errors import Reason, StreamlogError
 from streamlog.serving.error_mapping import from_proto
 
 TAKEOVER_PAUSE_S: Final = 0.008
-"""The first pause while a former connection is being closed. Each later one is twice as long."""
+"""The first pause before a Connect is repeated while the former connection closes. It then doubles."""
 
 
 class Attachment:
-    """One connection's place at the hubs. Its coroutines raise StreamlogError."""
+    """One MQTT connection's registration at its hubs. Its coroutines raise StreamlogError."""
 
     def __init__(self, core: Core, flow: Flow, user: str) -> None:
         self._core, self._flow, self.user, self._uplinks = core, flow, user, core.uplinks
@@ -38,11 +39,11 @@ class Attachment:
         self.guest: Uplink | None = None
         self._new_guest: Callable[..., SessionRow] = SessionRow
         self._is_check_due: dict[Uplink, bool] = {}
-        """It has the hub whose answer to a Connect is outstanding."""
+        """The hubs that have not answered a Connect yet, each with whether a check must follow."""
         self.unanswered_bytes = 0
 
     async def connect(self, client: Recipient, row: SessionRow, *, clean_start: bool) -> bool:
-        """Take over a session, and return whether it has existed."""
+        """Create or take over a session, and return whether an existing one was resumed."""
         uplinks, since_ms = self._uplinks, self._core.clock.monotonic_ms()
         home_of = partial(uplinks.directory.home_of, row.vhost, row.user, row.client_id)
         await uplinks.directory.spread_if_due()
@@ -62,7 +63,7 @@ class Attachment:
             user=row.user,
             client_id=row.client_id,
             roles=tuple(row.roles),
-            expiry_s=NEVER if row.expiry_s else 0,  # It must not end before its session.
+            expiry_s=NEVER if row.expiry_s else 0,  # A guest must not expire before its session.
             receive_max=row.receive_max,
             ticket=result.number,
         )
@@ -73,6 +74,7 @@ class Attachment:
     async def _connect_at(
         self, client: Recipient, since_ms: float, to: Uplink, **told: Any
     ) -> pb.Result:
+        """Send a Connect to one hub, and repeat it while the former connection is being closed."""
         self.check_present()
         to.add(self.number, client)
         told |= {"may_wait": True, "is_spread": self.is_spread}
@@ -85,14 +87,20 @@ class Attachment:
         return result
 
     def check(self, to: Uplink) -> None:
-        """Have a hub end the connection if that has lost its session, because a notice may be lost."""
+        """Ask a hub to close the connection if the connection no longer owns its session.
+
+        The hub's own notification about that may have been lost in a failover.
+        """
         if to in self._is_check_due:
             self._is_check_due[to] = True
         else:
             to.tell(pb.Operation(connection=self.number, check=True))
 
     async def invite(self, client: Recipient) -> None:
-        """Make sure that the connection still has its session, and that it can share subscriptions."""
+        """Prepare the connection for shared subscriptions, which may need a guest session.
+
+        A connection whose home is not the central hub also learns here if it has lost its session.
+        """
         if self.home.hub != CENTRAL:
             result = await self.ask(self.home, invite=True)
             if self.guest is None:
@@ -103,11 +111,14 @@ class Attachment:
         await self._connect_at(client, 0, self.guest, session=self._new_guest(guest_key=key))
 
     def source_of(self, packet_id: int) -> Uplink:
-        """Return the way to the hub that has made a delivery."""
+        """Return the client of the hub that sent the delivery with this packet id."""
         return self.guest if self.guest and packet_id in GUEST_IDS else self.home
 
     def detach(self, expiry_s: int | None, last_copy: int) -> bool:
-        """Stop the notices and end the guest's connection. Return whether the home must be told."""
+        """Stop receiving notifications, and disconnect the guest session.
+
+        Return whether the home hub must still be sent a Leave.
+        """
         self.is_present = False
         if self.guest and self.guest.clients.pop(self.number, None):
             self.tell(
@@ -127,7 +138,7 @@ class Attachment:
         self._send(to, answered, 0, action)
 
     async def ask(self, to: Uplink, since_ms: float = 0, **action: Any) -> pb.Result:
-        """Send an operation, and return its result."""
+        """Send an operation to a hub, and return its result once it is committed."""
         self.check_present()
         answer: asyncio.Future[pb.Result] = asyncio.get_running_loop().create_future()
 
@@ -166,7 +177,7 @@ class Attachment:
             raise StreamlogError(Reason.INVALID_REQUEST, "the connection is closed")
 
     def count(self, size_bytes: int) -> None:
-        """Count memory as not stored, or with a minus as stored."""
+        """Charge bytes as not stored yet. Pass a negative number once they are stored."""
         self.unanswered_bytes += size_bytes
         self._flow.count_unstored(size_bytes)
         self._core.destinations.unstored.take(self.user, size_bytes)

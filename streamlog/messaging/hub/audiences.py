@@ -1,6 +1,6 @@
-"""Collects the notices that the hub has for the connections of one node.
+"""Queues the notifications that a hub has for the connections of each node.
 
-Invariant: a notice is handed out only after the round that made it is committed.
+Invariant: a notification is sent only after the round that made it is committed.
 """
 
 from __future__ import annotations
@@ -13,15 +13,18 @@ from streamlog.messaging.v1 import hub_pb2 as pb
 
 NOTICES_MAX: Final = 200_000
 WAITING_BYTES_MAX: Final = 64 << 20
-"""QoS 0 messages are dropped while a node is behind by either amount. Mailboxes bound the others."""
+"""QoS 0 messages are dropped while this many bytes, or NOTICES_MAX notifications, wait for a node.
+
+The mailboxes limit the messages with QoS 1 and 2.
+"""
 RESPONSE_NOTICES: Final = 1_000
 RESPONSE_BYTES: Final = 1 << 20
 HUB_MEMBERS: Final = range(1, 1_000)
-"""A hub that forwards messages gives its number plus 1 as its member. A process has a random id."""
+"""The member ids that stand for hubs. A hub uses its number plus 1, and a node's process a random id."""
 
 
 class Audience:
-    """One node's process, or another hub, as this hub knows it."""
+    """The notifications that wait for one node's process or for another hub, and its sessions here."""
 
     def __init__(self, sender: Sender) -> None:
         self.sender, self.generation = sender, 0
@@ -31,22 +34,22 @@ class Audience:
         self._notices: deque[tuple[Message | None, int, dict[str, Any]]] = deque()
         self._size_bytes = 0
         self.ready = 0
-        """How many of the first notices may be handed out."""
+        """How many of the first notifications are committed, and so may be sent."""
 
     @property
     def has_room(self) -> bool:
-        """Whether the node may get a further QoS 0 message."""
+        """Whether another QoS 0 message may be queued for the node."""
         return len(self._notices) < NOTICES_MAX and self._size_bytes < WAITING_BYTES_MAX
 
     def add(self, message: Message | None, **fields: Any) -> None:
-        """Add a notice with these fields. A message that goes to many connections counts once."""
+        """Queue a notification with these fields. A message for many connections is counted once."""
         is_counted = self._notices and self._notices[-1][0] is message
         size_bytes = 0 if message is None or is_counted else len(message.record)
         self._notices.append((message, size_bytes, fields))
         self._size_bytes += size_bytes
 
     def committed(self) -> None:
-        """Allow all notices so far to be handed out."""
+        """Allow all notifications so far to be sent."""
         self.ready = len(self._notices)
 
     def drop_copies(self) -> None:
@@ -55,7 +58,7 @@ class Audience:
         self._size_bytes, self.ready = sum([size for _, size, _ in self._notices]), 0
 
     def take(self) -> pb.ListenResponse:
-        """Hand out the next notices."""
+        """Remove the next committed notifications, and return them as one response."""
         response, room = pb.ListenResponse(), RESPONSE_BYTES
         positions: dict[Message | None, int] = {None: 0}
         for _ in range(min(self.ready, RESPONSE_NOTICES)):
@@ -73,11 +76,11 @@ class Audience:
 
 
 class Audiences(dict[int, Audience]):
-    """The audiences by the ids of their processes. A missing one is created."""
+    """A hub's send queues, by member id. A missing one is created on access."""
 
     def __init__(self) -> None:
         self.former: dict[int, Sender] = {}
-        """The last batches of the processes that have left the catalog."""
+        """The last applied batch of each process that has left the catalog, to recognize a repetition."""
 
     def __missing__(self, member: int) -> Audience:
         return self.setdefault(member, Audience(self.former.pop(member, Sender(member))))

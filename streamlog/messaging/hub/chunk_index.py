@@ -18,7 +18,7 @@ Options = tuple[int, bool, tuple[int, ...]]
 
 
 class Entry(NamedTuple):
-    """One copy in a chunk."""
+    """One waiting delivery in a chunk: its row number, its message's number and offset, and options."""
 
     copy: int
     message: int

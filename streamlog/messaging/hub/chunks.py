@@ -1,4 +1,7 @@
-"""Replaces waiting copies by chunks, and chunks by copies. `spill` does the I/O (ADR 75).
+"""Moves waiting MQTT deliveries between memory and chunks. `spill` does the I/O (ADR 75).
+
+A *copy* is one message in one mailbox. A *chunk* stands for consecutive copies whose messages are on
+disk.
 
 Invariant: `__mailboxes` is trimmed only below `start`, and no chunk refers to a lower offset.
 Invariant: a copy that leaves a chunk has its former number, so its mailbox keeps its order.
@@ -20,22 +23,23 @@ CHUNK_COPIES: Final = 1_000
 CHUNK_BYTES: Final = 1 << 20
 STEP_COPIES: Final = 5_000
 STEP_BYTES: Final = 4 << 20
-"""One step writes, reads or moves about this much."""
+"""The approximate size that one step writes, reads or moves. STEP_COPIES limits its count."""
 SCARCE_COPIES: Final = 8
 """While memory is scarce, a subscriber gets only this many copies from the disk at a time."""
 RECORD_BYTES: Final = 32
-"""A record takes about this much more of the disk than its message."""
+"""The approximate disk space that a record takes in addition to its message."""
 
 Records = Mapping[int, Record]
 """Records of `__mailboxes` by their offsets."""
 
 
 class Chunks:
-    """Changes the mailboxes, in the hub's rounds."""
+    """Packs the mailboxes' waiting copies into chunks, and unpacks them. It runs in the hub's rounds."""
 
     def __init__(self, rows: Rows, mailboxes: Mailboxes) -> None:
         self._rows, self._mailboxes, self._memory = rows, mailboxes, mailboxes.memory
         self.start = 0
+        """The offset of `__mailboxes` below which records may be trimmed, and so must not be used."""
 
     @property
     def _is_scarce(self) -> bool:
@@ -44,7 +48,7 @@ class Chunks:
     # From memory to the disk.
 
     def unwritten(self, remaining: deque[Mailbox]) -> Work[tuple[list[Mailbox], list[Message]]]:
-        """Take the next mailboxes, and return them with the messages that `pack` needs on disk."""
+        """Take the next mailboxes, and return them with the messages to write before `pack`."""
         taken, messages, count, size_bytes = list[Mailbox](), dict[Message, None](), 0, 0
         while remaining:
             taken.append(remaining.popleft())
@@ -59,7 +63,7 @@ class Chunks:
         return taken, list(messages)
 
     def pack(self, mailboxes: Sequence[Mailbox]) -> Work[None]:
-        """Replace the waiting copies whose messages are on disk."""
+        """Replace the waiting copies whose messages are already on disk by chunks."""
         for mailbox in mailboxes:
             for run in self._runs(mailbox):
                 written = list(takewhile(lambda each: each.message.offset >= self.start, run))
@@ -134,14 +138,14 @@ class Chunks:
     # From the disk to memory.
 
     def next_wanted(self) -> dict[Chunk, list[Entry]]:
-        """Return the next wanted chunks, each with those of its first entries that memory allows."""
+        """Return the next chunks to read from disk, each with as many first entries as memory allows."""
         found, count, size_bytes = dict[Chunk, list[Entry]](), 0, 0
         wanted, memory = self._mailboxes.wanted, self._memory
         for chunk in list(islice(wanted, STEP_COPIES // SCARCE_COPIES)):
             if memory.used > memory.limit + CURRENT_BYTES_MAX:
                 break
             if self._is_scarce and isinstance(chunk.mailbox, Session) and chunk.mailbox.sent:
-                del wanted[chunk]  # Its next acknowledgement asks again.
+                del wanted[chunk]  # The session's next acknowledgement requests it again.
                 continue
             found[chunk] = decode_index(chunk.index)[: SCARCE_COPIES if self._is_scarce else None]
             count += len(found[chunk])
@@ -151,7 +155,7 @@ class Chunks:
         return found
 
     def unpack(self, chunks: Mapping[Chunk, list[Entry]], records: Records) -> Work[None]:
-        """Turn these first entries of chunks into copies, and send them."""
+        """Turn the given first entries of each chunk back into copies, and send them."""
         for chunk, entries in chunks.items():
             if self._rows.all.get(chunk.number) is chunk:
                 yield from self._unpack(chunk, entries, records)
@@ -193,7 +197,7 @@ class Chunks:
     # Freeing the disk.
 
     def oldest(self, below: int) -> list[Chunk]:
-        """Return the chunks of one step that keep the log from being trimmed up to an offset."""
+        """Return the next chunks that keep `__mailboxes` from being trimmed up to an offset."""
         found, count, size_bytes = list[Chunk](), 0, 0
         for _, number in self._mailboxes.chunks.irange(maximum=(below, 0)):
             found.append(chunk := cast(Chunk, self._rows.all[number]))
@@ -203,7 +207,7 @@ class Chunks:
         return found
 
     def move(self, chunk: Chunk, entries: list[Entry], disk_bytes: int) -> Work[None]:
-        """Give a chunk the entries with its messages' new offsets, unless it has changed meanwhile."""
+        """Point a chunk at its messages' new offsets, unless the chunk has changed meanwhile."""
         if self._rows.all.get(chunk.number) is chunk:
             is_wanted = chunk in self._mailboxes.wanted
             self._mailboxes.delete(chunk, keeps_place=True)

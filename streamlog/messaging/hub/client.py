@@ -1,4 +1,4 @@
-"""Gives a protocol adapter its side of one client's session at the hub.
+"""Gives a protocol adapter the operations on one MQTT connection's session, which a hub keeps.
 
 QoS has MQTT's meaning: 0 is at most once, 1 is at least once, and 2 is exactly once. A callback is
 called when its step is committed, and never after the client has left.
@@ -38,7 +38,7 @@ T = TypeVar("T")
 
 
 class Will(NamedTuple):
-    """The message to publish if the connection is lost, and its client stays away for the delay."""
+    """An MQTT will. It is published if the connection is lost and the client stays away for the delay."""
 
     envelope: Envelope
     body: bytes
@@ -46,7 +46,7 @@ class Will(NamedTuple):
 
 
 class Terms(NamedTuple):
-    """The wishes with which a client connects. rows.proto explains them."""
+    """The options of an MQTT CONNECT. rows.proto explains the fields."""
 
     clean_start: bool = True
     expiry_s: int = 0
@@ -55,7 +55,7 @@ class Terms(NamedTuple):
 
 
 class Filter(NamedTuple):
-    """A subscription that a client asks for. Only the last word of its pattern may be `#`."""
+    """An MQTT subscription that a client asks for. Only the last word of its pattern may be `#`."""
 
     pattern: str
     group: str = ""
@@ -67,20 +67,23 @@ class Filter(NamedTuple):
 
 
 class ClientListener(Protocol):
-    """The adapter's side of a client. Its methods must not block or raise."""
+    """The callbacks of an MQTT connection's adapter. They must not block or raise."""
 
     def confirmed(self, numbers: range, refusal: StreamlogError | None) -> None:
-        """Take note that all destinations have stored these messages, or that one has refused them."""
+        """Handle the outcome of published messages: all destinations stored them, or one refused them."""
 
     def ready(self) -> None:
-        """Call `Client.take` until it returns None, or until the connection's output is full."""
+        """Handle new deliveries: call `Client.take` until it returns None or the output is full."""
 
     def ending(self) -> None:
-        """Call `Client.leave` if the client has asked for that. Otherwise its will is published."""
+        """Handle the end of the connection: call `Client.leave` if the client has sent DISCONNECT.
+
+        Otherwise its will is published.
+        """
 
 
 class Client:
-    """One connection's session. Its methods raise StreamlogError."""
+    """One MQTT connection's access to its session at a hub. Its methods raise StreamlogError."""
 
     def __init__(
         self,
@@ -120,7 +123,7 @@ class Client:
         self.is_resumed = await self._to.connect(self, row, clean_start=terms.clean_start)
 
     def leave(self, *, send_will: bool = False, expiry_s: int | None = None) -> None:
-        """End the connection after all its earlier steps. Only the first call counts."""
+        """Disconnect from the session after all earlier operations. Only the first call counts."""
         self._listener, self._on_end, self.publisher.confirm = None, _ignore, _ignore
         self.publisher.send_now()
         taken = self._inbox.clear()
@@ -140,7 +143,7 @@ class Client:
     # Publishing with QoS 2. `publisher` serves QoS 0 and 1.
 
     def publish_once(self, packet_id: int, envelope: Envelope, body: bytes, done: Accepted) -> bool:
-        """Publish a message unless its packet id is in use, and return whether it has a destination."""
+        """Publish with QoS 2 unless the packet id is in use. Return whether there is a destination."""
         self._to.check_present()
         try:
             has_destination = bool(self.publisher.destinations_of(envelope))
@@ -159,7 +162,7 @@ class Client:
         return has_destination
 
     def release(self, packet_id: int, done: Callable[[bool], None]) -> None:
-        """Free the packet id of a published message, and tell `done` whether it was in use."""
+        """Handle a PUBREL: free a packet id, and pass `done` whether the id was in use."""
         if packet_id in self._outbox.accepting:  # A repeated Accept must not follow its release.
             _, callbacks = self._outbox.accepting[packet_id]
             callbacks.append(lambda _: self.release(packet_id, done))
@@ -169,7 +172,10 @@ class Client:
     # Subscriptions.
 
     async def subscribe(self, filters: Sequence[Filter]) -> list[StreamlogError | None]:
-        """Subscribe, and return each filter's refusal. The others then hold on every node."""
+        """Subscribe to filters, and return each one's error or None.
+
+        The accepted subscriptions are then in effect on every node.
+        """
 
         async def subscribe(wish: Filter) -> StreamlogError | None:
             try:
@@ -218,7 +224,10 @@ class Client:
     async def _for_each(
         self, filters: Sequence[Filter], work: Callable[[Filter], Awaitable[T]]
     ) -> list[T]:
-        """Work on several filters at a time, but on only one that may match many retained messages."""
+        """Run `work` for each filter, several at a time.
+
+        A group has at most one filter with wildcards, because that may match many retained messages.
+        """
         results: list[T] = []
         self.publisher.send_now()
         while len(results) < len(filters):
@@ -261,18 +270,21 @@ class Client:
         return None
 
     def expects(self, packet_id: int, qos: int, *, completes: bool) -> bool:
-        """Return whether an answer suits its delivery. Any answer suits an unknown packet id."""
+        """Return whether an acknowledgement fits its delivery's QoS and stage.
+
+        Any acknowledgement fits an unknown packet id.
+        """
         if (stage := self.in_flight.get(packet_id)) is None:
             return True
         return (stage == 1) == (qos == 1) and not (completes and stage == 2)
 
     def acknowledge(self, packet_id: int, qos: int) -> None:
-        """Complete a delivery. One with QoS 2 must have passed `received`."""
+        """Complete a delivery after its PUBACK or PUBCOMP. For QoS 2, `received` must come first."""
         if self.in_flight.get(packet_id) == (1 if qos == 1 else _RELEASED):
             self._finish(packet_id, "acknowledged")
 
     def discard(self, packet_id: int) -> None:
-        """Give up a delivery that the client cannot take."""
+        """Drop a delivery that the client cannot accept."""
         if self.in_flight.get(packet_id) in (1, 2):
             self._finish(packet_id, "rejected")
 
@@ -286,7 +298,7 @@ class Client:
             asyncio.get_running_loop().call_soon(self.wake)
 
     def received(self, packet_id: int, done: Callable[[bool], None]) -> None:
-        """Make sure that a QoS 2 delivery is never repeated, and tell `done` whether it is known.
+        """Handle a PUBREC: never repeat this QoS 2 delivery, and pass `done` whether it is known.
 
         An unknown id of a resumed session gets no answer. Its delivery may be about to be repeated,
         and the client must still recognize it then.
@@ -302,7 +314,7 @@ class Client:
         elif stage == _RELEASED or not (stage or self.is_resumed):
             done(stage == _RELEASED)
 
-    # The uplinks' side.
+    # Callbacks of the hub clients.
 
     def notice(self, hub: int, notice: pb.Notice, message: Message | None) -> None:
         if message or notice.copy:

@@ -1,4 +1,4 @@
-"""Keeps the messages of a transaction until it ends, and its outcome until its node collects that."""
+"""Keeps a transaction's messages at a hub until it ends, and its outcome until its node fetches it."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ from streamlog.serving.error_mapping import from_proto
 from streamlog.v1.error_pb2 import Error
 
 UNCOLLECTED_MS: Final = 3_600_000
-"""How long the outcome of a transaction waits for its node."""
+"""How long a hub keeps the outcome of a transaction for its node to fetch."""
 
 
 class Commits:
-    """The transactions of one hub. They share the memory of its forwards."""
+    """The transactions that one hub takes part in. They share the memory limit of its forwards."""
 
     def __init__(
         self, rows: Rows, forwards: Forwards, subscriptions: Subscriptions, node: Surroundings
@@ -37,7 +37,7 @@ class Commits:
         """The transactional id and the messages of each producer id that waits for a marker."""
 
     def index(self, row: Commit) -> None:
-        """Make a saved row take effect."""
+        """Add a saved transaction to the in-memory indexes, and charge its memory."""
         if row.staged:
             writer = (request := pb.StageRequest.FromString(row.staged)).writer
             self.staged[writer.producer.producer_id] = writer.transactional_id, row
@@ -46,7 +46,7 @@ class Commits:
         self._rows.remind(row, self._rows.now_ms + UNCOLLECTED_MS)
 
     def release(self, row: Commit) -> None:
-        """Delete a commit. Its messages still go to all their destinations."""
+        """Delete a transaction's row. Its messages still go to all their destinations."""
         self._memory.give(row.user, row.size_bytes)
         self._rows.delete(row)
 
@@ -55,14 +55,17 @@ class Commits:
         self.index(row)
 
     def commit(self, vhost: str, user: str, told: pb.Commit) -> Work[int]:
-        """Take all messages of a transaction, and return the number for `collect`. Raises HUB_FULL."""
+        """Commit a transaction's messages in one step, and return a number for `collect`.
+
+        Raises HUB_FULL.
+        """
         yield from self._check_commit(vhost, user, told)
         self._add(commit := Commit(user))
         yield from self._send(commit, vhost, told)
         return commit.number
 
     def stage(self, request: pb.StageRequest, serial: int) -> Work[int | StreamlogError]:
-        """Keep messages until their transaction ends. Return the number for `collect`, or a refusal."""
+        """Keep messages until their transaction ends. Return a number for `collect`, or a refusal."""
         producer_id = request.writer.producer.producer_id
         if producer_id in self.staged and (known := self.staged[producer_id][1]).serial == serial:
             return known.number
@@ -77,7 +80,7 @@ class Commits:
         return row.number
 
     def end(self, producer_id: int, serial: int, *, commit: bool) -> Work[None]:
-        """Apply a transaction's outcome. An earlier one has lost its marker, and is aborted."""
+        """Apply a transaction's outcome. An earlier staged one has lost its marker, and is aborted."""
         if producer_id not in self.staged or self.staged[producer_id][1].serial > serial:
             return
         _, row = self.staged.pop(producer_id)
@@ -113,7 +116,10 @@ class Commits:
                 yield
 
     def collect(self, number: int) -> None:
-        """Forget a commit, and raise its refusal. A temporary error means that it is not finished."""
+        """Forget a finished transaction, and raise any destination's refusal.
+
+        A retriable error means that its messages are still being stored.
+        """
         if not isinstance(commit := self._rows.all.get(number), Commit):
             raise StreamlogError(
                 Reason.INVALID_REQUEST, "the outcome of the commit is no longer known"

@@ -33,7 +33,10 @@ PAUSE_S: Final = 0.1
 
 
 class DeletedUsers:
-    """Follows the deletions of users for the hubs on this node. The central one also has the queues."""
+    """Removes the sessions of deleted users from this node's hubs.
+
+    The node of the central hub also deletes those users' subscription queues and delay queues.
+    """
 
     def __init__(
         self, seat: Seat, cluster: Cluster, uplinks: Uplinks, calls: LeaderCalls, mirror: Mirror
@@ -49,6 +52,7 @@ class DeletedUsers:
         calls.register("ReviewUsers", pb.ReviewUsersRequest, lambda at, _: self._serve_review(at))
 
     async def _ask_for_review(self, users: Sequence[str]) -> None:
+        """Make all hubs remove the data of deleted users, before any new user is created."""
         directory = self._uplinks.directory
         if directory.central.known is None or not self._view.has_version(USER_REVIEWS):
             return
@@ -67,7 +71,7 @@ class DeletedUsers:
         return pb.Result()
 
     async def _clear_deleted_users(self, hub: Hub) -> None:
-        """Find the deletions that happened while no hub was running, which `_note_deleted` missed."""
+        """Find the users that were deleted while no hub was running, which `_note_deleted` missed."""
         view, reviewed = self._view, None
         while True:
             while view.policy is reviewed:
@@ -79,6 +83,7 @@ class DeletedUsers:
             await asyncio.sleep(PAUSE_S)
 
     async def _review_users(self, hub: Hub) -> None:
+        """Schedule the cleanup of each user that owns something at a hub, but no longer exists."""
         owners = {*hub.state.shares.holdings(), *(each.owner for each in self._owned_queues(hub))}
         unknown = owners - self._view.policy.users.keys()
         gone = sorted(each for each in unknown if each and not each.startswith(OIDC))

@@ -23,10 +23,14 @@ from streamlog.partitions.partition import Partition
 
 CENTRAL: Final = 0
 HOSTS_MIN: Final = 3
-"""A smaller cluster gains nothing from several hubs, and would give their logs too few replicas."""
+"""The fewest machines with which sessions are spread over several hubs.
+
+A smaller cluster gains nothing from several hubs, and would give their logs too few replicas.
+"""
 CREATION_S: Final = 2.0
+"""How long a connecting client waits for `__sessions` to be created."""
 PAUSE_MS: Final = 10_000
-"""Clients wait CREATION_S for `__sessions`. After a failure, they use the central hub for PAUSE_MS."""
+"""How long clients use the central hub after `__sessions` could not be created."""
 
 
 def hub_of(to: Binding) -> int:
@@ -40,7 +44,7 @@ def subscribers_at(hub: int, vhost: str = "") -> Binding:
 
 
 class Directory:
-    """One node's knowledge of the hubs. Its coroutines raise StreamlogError."""
+    """Maps sessions to hubs, and hubs to partitions, on one node. Its coroutines raise StreamlogError."""
 
     def __init__(
         self,
@@ -70,7 +74,7 @@ class Directory:
         return at.number + 1 if topic and topic.topic_id == at.topic_id else CENTRAL
 
     def known_partition_of(self, hub: int) -> PartitionId | None:
-        """Return the partition of a hub's log, unless this node has yet to hear of it."""
+        """Return the partition of a hub's log, or None if this node's metadata does not have it yet."""
         topic = (self._spread if hub else self.central).known
         return (topic.topic_id, max(0, hub - 1)) if topic else None
 
@@ -83,7 +87,10 @@ class Directory:
         return found
 
     async def spread_if_due(self) -> None:
-        """Create the other hubs if the cluster has become able to use them. This never fails."""
+        """Create `__sessions`, and so the other hubs, if the cluster can now use them.
+
+        This never fails.
+        """
         if not self._is_due():
             return
         async with self._spreading:

@@ -3,11 +3,11 @@
 One commit stores a message's receipt, its copies, and a *forward* for each other destination. The
 forwards of a destination are sent in batches, each with a *stamp* that identifies a repetition.
 
-A retained message goes to the central hub first, and only then to the other hubs. While it is on that
-way, its publisher's later messages follow it there, so that they keep their order.
+A retained message goes to the central hub first, and only then to the other hubs. Until it has
+arrived there, its publisher's later messages take the same route, so that they keep their order.
 
-Invariant: a batch's stamp is committed before the batch is sent, so the next hub repeats exactly
-the same batch.
+Invariant: a batch's stamp is committed before the batch is sent, so the hub's next leader repeats
+exactly the same batch.
 """
 
 from __future__ import annotations
@@ -42,13 +42,13 @@ from streamlog.serving.error_mapping import to_proto
 from streamlog.v1.error_pb2 import Error
 
 FORWARDS_BYTES_MAX: Final = 64 << 20
-"""The limit for the forwards, the receipts and the commits together."""
+"""The memory limit of one hub's forwards, QoS 2 receipts and transactions together."""
 REFUSED_MS: Final = 300_000
 """How long the receipt of a refused message is kept, because its client will not release it."""
 
 
 class Forwards:
-    """The receipts and the forwards of all sessions."""
+    """A hub's QoS 2 receipts, and the messages that it must still send to other destinations."""
 
     def __init__(
         self, rows: Rows, audiences: Audiences, subscriptions: Subscriptions, node: Surroundings
@@ -57,12 +57,12 @@ class Forwards:
         self._node, self.memory = node, Shares(FORWARDS_BYTES_MAX)
         self.waiting: dict[Binding, deque[Forward]] = {}
         self.unserved: list[Binding] = []
-        """The destinations in `waiting` for which nobody sends batches yet."""
+        """The destinations in `waiting` for which no sending task has been started yet."""
         self._at_central = Counter[tuple[str, str, str]]()
-        """How many forwards of the kind RETAINED each session has, by its name."""
+        """How many messages of each session wait to go through the central hub, by session name."""
 
     def index(self, row: Receipt | Forward) -> None:
-        """Make a saved row take effect."""
+        """Add a saved receipt or forward to the in-memory indexes, and charge its memory."""
         if isinstance(row, Receipt):
             row.session.receipts[row.packet_id] = row
             self.memory.take(row.session.user, ROW_BYTES)
@@ -81,7 +81,7 @@ class Forwards:
             receipt.forwards += 1
 
     def accept(self, session: Session, told: pb.Accept) -> Work[None]:
-        """Publish a message, unless its packet id is known. Raises HUB_FULL.
+        """Publish a QoS 2 message, unless its packet id already has a receipt. Raises HUB_FULL.
 
         After a refusal, a client may repeat the message or use its packet id for another one. A
         repetition goes only to the destinations that have refused it.
@@ -105,14 +105,14 @@ class Forwards:
         self._rows.delete(row)
 
     def add(self, row: Receipt | Forward) -> None:
-        """Save a new row, and make it take effect."""
+        """Save a new receipt or forward, and add it to the in-memory indexes."""
         self._rows.save(row)
         self.index(row)
 
     def publish(
         self, session: Session, record: bytes, receipt: Receipt | None, only: tuple[str, ...] = ()
     ) -> Work[None]:
-        """Route a session's message. Without a receipt it is a will."""
+        """Route a session's message to all its destinations. A message without a receipt is a will."""
         envelope, message = opened(record)[0], Message(record)
         found = route(self._node.topology, session.vhost, envelope, envelope.exchange)
         hubs = self._hubs_for(session, [to for to in found if to.kind in HUB_KINDS], only)
@@ -152,7 +152,7 @@ class Forwards:
         return routed
 
     def _send_to(self, to: Binding, user: str, message: Message, receipt: int) -> Work[None]:
-        """Forward a message, unless it is for this hub. Raises HUB_FULL."""
+        """Publish a message to this hub's subscribers, or else forward it. Raises HUB_FULL."""
         if to.kind not in HUB_KINDS or hub_of(to) != self._rows.hub:
             self.add(Forward(to.vhost, to.kind, to.destination, user, message, receipt))
             return
@@ -165,7 +165,7 @@ class Forwards:
             yield from self._pass_on(to.vhost, user, message, receipt)
 
     def _pass_on(self, vhost: str, user: str, message: Message, receipt: int) -> Work[None]:
-        """Send a message that the central hub has taken to the other hubs that want it."""
+        """Send a message that has passed the central hub to the other hubs with subscribers for it."""
         routes = self._subscriptions.routes_of(vhost, opened(message.record)[0].routing_key)
         for hub in sorted({*map(hub_of, routes)} - {CENTRAL}):
             try:
@@ -194,7 +194,7 @@ class Forwards:
         return request
 
     def next_batch(self, to: Binding, stamp: BatchStamp) -> Work[list[Forward]]:
-        """Return the batch that a former hub has left, or else a new one with this stamp."""
+        """Return the batch that a former leader has already stamped, or else stamp a new batch."""
         if (waiting := self.waiting[to])[0].stamp:
             return list(takewhile(lambda each: each.stamp, waiting))
         for each in (batch := _first_batch(waiting)):
@@ -232,7 +232,7 @@ class Forwards:
         return to in self.waiting
 
     def check_room(self, user: str, size_bytes: int) -> None:
-        """Raise HUB_FULL unless the user may have this much more."""
+        """Raise HUB_FULL unless the user's share of the memory has room for this many more bytes."""
         if not self.memory.fits(user, size_bytes):
             why = f"unfinished QoS 2 messages and commits may have {self.memory.limit:,} bytes"
             raise StreamlogError(Reason.HUB_FULL, why + self.memory.explain(user))

@@ -1,7 +1,8 @@
 """Ends the guests at the central hub whose sessions have ended at their homes.
 
 A guest of a persistent session does not expire by itself, so it can never end too early. The central
-hub asks about those without a connection, which covers every way in which a session can end.
+hub asks the home hub about each guest without a connection, which covers every way in which a session
+can end.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ QUESTIONS_PER_S: Final = 1_000
 
 
 async def review_guests(uplinks: Uplinks, hub: Hub) -> None:
-    """Run for as long as the hub does."""
+    """Keep asking whether the sessions of disconnected guests still exist, and end the other guests."""
     asked, guests = set[Session](), hub.state.guests
 
     def answered(guest: Session, result: pb.Result) -> None:

@@ -11,12 +11,16 @@ from streamlog.messaging.v1 import hub_pb2 as pb
 
 INBOX_BYTES_MAX: Final = 32 << 20
 NODE_BYTES_MAX: Final = 128 << 20
-"""Above either limit, a client that is behind loses QoS 0 messages. The hub bounds the others."""
+"""The size of all deliveries that may wait on a node. INBOX_BYTES_MAX applies to one connection.
+
+Above either limit, a client that is behind loses QoS 0 messages. The hub limits the other messages.
+"""
 BEHIND_BYTES: Final = 64 << 10
+"""The size of waiting deliveries above which a client counts as behind."""
 
 
 class Delivery(NamedTuple):
-    """A message for one client. Without a message, the client has yet to complete this packet id."""
+    """A message for one MQTT client. If `message` is None, only the PUBREL of this packet id is due."""
 
     message: Message | None
     qos: int
@@ -37,7 +41,7 @@ class LastCopies(NamedTuple):
 
 
 class Inbox:
-    """The deliveries of one connection, in order."""
+    """The deliveries that wait for one MQTT connection, in order."""
 
     __slots__ = ("_last_central_copy", "_last_other_copy", "_size_bytes", "_uplinks", "deliveries")
 
@@ -48,7 +52,7 @@ class Inbox:
         self.deliveries: deque[Delivery] = deque()
 
     def put(self, hub: int, notice: pb.Notice, message: Message | None) -> bool:
-        """Add a delivery unless it has come before. Return False if it was dropped for lack of room."""
+        """Add a delivery unless it is a duplicate. Return False if it was dropped for lack of room."""
         if copy := notice.copy:
             if copy <= (self._last_central_copy if hub == CENTRAL else self._last_other_copy):
                 return True

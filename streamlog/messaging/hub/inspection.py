@@ -1,7 +1,7 @@
 """Lists and deletes the hubs' sessions and retained messages for operators.
 
-A list reads the hub's memory beside its rounds, so it may show a change that is not committed yet.
-Each entry comes with a *place*, after which a later call can continue.
+A listing reads the hub's memory outside its rounds, so it may show a change that is not committed
+yet. Each entry comes with its sort key, after which a later call can continue.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from streamlog.v1 import mqtt_service_pb2 as pb
 from streamlog.v1.record_pb2 import Record
 
 STEP: Final = 200
-"""The event loop gets a turn after this many entries."""
+"""How many entries are handled before the event loop gets a turn."""
 STUCK_MS: Final = 10_000
 PROBLEMS_MAX: Final = 100
 _SESSIONS, _SHARED = "sessions", "shared"
@@ -82,7 +82,7 @@ def _partition_of(hub: int) -> str:
 
 
 def joined_totals(parts: Sequence[pb.DescribeMqttResponse]) -> pb.DescribeMqttResponse:
-    """Combine the totals of several hubs. Each limit is that of one hub, so the fullest counts."""
+    """Combine the totals of several hubs. Each limit applies to one hub, so the fullest one is shown."""
     return pb.DescribeMqttResponse(
         sessions=sum(each.sessions for each in parts),
         retained=sum(each.retained for each in parts),
@@ -97,7 +97,7 @@ def joined_totals(parts: Sequence[pb.DescribeMqttResponse]) -> pb.DescribeMqttRe
 
 
 def place_of(summary: pb.MqttSessionSummary) -> Place:
-    """Return the place with which `sessions` yields a summary."""
+    """Return the sort key of a session's summary, after which a listing can continue."""
     if summary.state != _SHARED:
         return _SESSIONS, summary.vhost, summary.user, summary.client_id
     _, name, topic_filter = summary.client_id.split("/", 2)
@@ -107,7 +107,10 @@ def place_of(summary: pb.MqttSessionSummary) -> Place:
 async def joined_sessions(
     pages: Sequence[pb.ListMqttSessionsResponse],
 ) -> AsyncIterator[tuple[Place, pb.MqttSessionSummary]]:
-    """Merge one page of each hub, as far as all of them reach. The central hub's comes first."""
+    """Merge one page of each hub, up to the last key that all pages cover.
+
+    The central hub's page must come first, so that each guest is added to its session.
+    """
     end = min([place_of(each.sessions[-1]) for each in pages if each.next_page_token], default=None)
     found: dict[Place, pb.MqttSessionSummary] = {}
     for page in pages:
@@ -181,7 +184,7 @@ def _filter(pattern: str, group: str) -> str:
 
 
 async def end_sessions(hub: Hub, found: list[Session], why: StreamlogError) -> int:
-    """End those of the sessions that still exist, and return their number once that is committed."""
+    """End the given sessions that still exist, and return their number once that is committed."""
 
     def end(session: Session) -> Work[bool]:
         if exists := session.number in hub.state.rows.all:
@@ -227,7 +230,7 @@ def retained_summary(row: Retained, payload_bytes: int) -> pb.RetainedMessageSum
 
 
 async def delete_retained(hub: Hub, found: list[Retained]) -> None:
-    """Delete those of the messages that have not been replaced meanwhile."""
+    """Delete the given retained messages, unless they have been replaced meanwhile."""
 
     def delete(rows: list[Retained]) -> Work[None]:
         for each in rows:

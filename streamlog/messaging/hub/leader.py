@@ -1,7 +1,7 @@
 """Runs one hub in rounds, for as long as this node leads its partition.
 
 A round does the waiting work, commits the changed rows as one record, and then releases the answers
-and the notices. Work that arrives meanwhile shares the next round.
+and the notifications. Work that arrives meanwhile shares the next round.
 
 Invariant: only the task of the rounds changes rows.
 """
@@ -45,7 +45,7 @@ TURN_STEPS: Final = 500
 """The event loop gets a turn after this many steps of work."""
 ROUND_STEPS: Final = 10_000
 ROUND_BYTES: Final = 1 << 20
-"""A round begins no further operation once it has reached either amount."""
+"""A round begins no further operation once it has changed this many bytes, or taken ROUND_STEPS."""
 TIDY_S: Final = 0.25
 POLL_S: Final = 2.0
 RETRY_S: Final = 0.1
@@ -57,7 +57,7 @@ _LOG = logging.getLogger(__name__)
 
 
 class Hub:
-    """The hub during one term. Its coroutines raise StreamlogError."""
+    """One hub of MQTT sessions, during one term of its partition. Its coroutines raise StreamlogError."""
 
     def __init__(
         self,
@@ -83,13 +83,16 @@ class Hub:
         """When the current batch of forwards began, for each destination that has one."""
         self.deleted_vhosts: dict[str, None] = {}
         self.deleted_users: dict[str, None] = {}
-        """The next round begins by deleting what these have left, even if they exist again."""
+        """The deleted users, whose data the next round removes first, even if they exist again.
+
+        `deleted_vhosts` does the same for virtual hosts.
+        """
         self.ended_guests: dict[Session, None] = {}
         self.knows_users = False
-        """Whether the node's metadata has caught up since this hub began."""
+        """Whether the node's metadata about users has caught up since this hub started."""
 
     async def do(self, work: Work[ResultT], *, confirms: bool = False) -> ResultT:
-        """Do work on `state` in the next round, and return its result once that is committed.
+        """Run work on `state` in the next round, and return its result once that is committed.
 
         The work must not raise. It is skipped if the caller is cancelled before it begins. With
         `confirms`, a majority confirms that this hub still leads, even if nothing has changed.
@@ -103,6 +106,7 @@ class Hub:
         return result
 
     def _confirmed(self, work: Work[ResultT]) -> Work[ResultT]:
+        """Run work, and make the round commit even if nothing has changed."""
         self.state.has_promised = True
         return (yield from work)
 
@@ -113,7 +117,7 @@ class Hub:
         return await self.do(operations.tell(self.state, request, self._is_full))
 
     async def listen(self, request: pb.ListenRequest) -> pb.ListenResponse:
-        """Return a node's next notices, or none after POLL_S."""
+        """Wait up to POLL_S for a node's next notifications, and return them."""
         self._check_member(request.member)
         audience = self.state.audiences[request.member]
         if request.generation > audience.generation:
@@ -136,7 +140,7 @@ class Hub:
     # The rounds.
 
     async def run(self, duties: Iterable[Callable[[Hub], Coroutine[Any, Any, None]]]) -> None:
-        """Run rounds and duties until this is cancelled. The mirror must be current."""
+        """Run rounds and background tasks until this is cancelled. The catalog must be current."""
         self._take_over_routes()
         self._tasks.start(self._change_routes(), "routes of the hub")
         for duty in self.spill.duties():
@@ -158,6 +162,7 @@ class Hub:
             await self._tasks.stop()
 
     async def _round(self) -> None:
+        """Apply the waiting work, commit the changed rows, and release answers and notifications."""
         state, results = self.state, list[object]()
         state.rows.now_ms, state.has_promised, self._steps = self._clock.wall_ms(), False, 0
         limits = self._node.limits()
@@ -183,6 +188,7 @@ class Hub:
         return self._steps >= ROUND_STEPS or self.state.rows.changed_bytes >= ROUND_BYTES
 
     async def _drive(self, work: Work[ResultT]) -> ResultT:
+        """Run a generator of work to its end, letting the event loop run now and then."""
         try:
             while True:
                 next(work)
@@ -194,7 +200,7 @@ class Hub:
             return result
 
     async def _commit(self, change: catalog_pb2.Change) -> None:
-        """Insist on a change. An empty one makes a majority confirm that this node still leads."""
+        """Retry a change until it is committed. An empty one confirms that this node still leads."""
         log_at_ms = self._clock.monotonic_ms() + QUIET_MS
         while True:
             try:
@@ -215,6 +221,7 @@ class Hub:
                 done.set_result(result)
 
     def _tidy(self) -> Work[None]:
+        """Remove the data of deleted users, virtual hosts and nodes, and handle the rows that are due."""
         state, vhosts = self.state, self._mirror.topology.vhosts
         self._routes.tidy(state.rows.now_ms)
         gone = [each for each in (*state.by_vhost, *state.retained.by_vhost) if each not in vhosts]
@@ -233,9 +240,10 @@ class Hub:
         while not self._is_full() and (row := state.rows.take_due()):
             yield from state.expire(row)
 
-    # The work beside the rounds.
+    # Background tasks.
 
     def _take_over_routes(self) -> None:
+        """Compare the catalog's routes to this hub with its subscriptions, and schedule repairs."""
         topology, used = self._mirror.topology, self.state.subscriptions.by_route
         keys = [
             key for vhost in topology.vhosts for key in topology.children(SUBSCRIBERS, vhost, "")
@@ -249,6 +257,7 @@ class Hub:
         self._routes.wanted |= {each: "" for each in used if each not in known}
 
     async def _change_routes(self) -> None:
+        """Keep sending this hub's route changes to the catalog."""
         for turn in count(step=2):
             await self.changes.until(lambda: self._routes.has_commands)
             try:
@@ -263,8 +272,8 @@ class Hub:
     async def _apply(
         self, commands: list[tuple[catalog_pb2.Action, Binding]], turn: int
     ) -> Sequence[object]:
-        """Change routes, so that neither a deposed hub nor a late command removes one that is needed."""
-        if self.number == CENTRAL:  # It shares its term with the catalog.
+        """Change routes, such that a deposed hub or a late command cannot remove a needed one."""
+        if self.number == CENTRAL:  # The central hub shares its term with the catalog.
             outcomes = await self._catalog.apply(commands)
             await self._mirror.reach(self._replica.state.version)
             return outcomes
@@ -314,7 +323,7 @@ class Hub:
     async def _until_scheduled(
         self, to: Binding, records: list[bytes], refusals: dict[int, StreamlogError]
     ) -> Refusals:
-        """Wait for room in a schedule, because the rest of these messages' transaction counts."""
+        """Retry delayed messages until their schedule has room, as their transaction is committed."""
         while again := [index for index in sorted(refusals) if may_pass(refusals[index])]:
             await asyncio.sleep(10 * RETRY_S)
             if (to.vhost, to.destination) not in self._mirror.topology.queues:

@@ -1,9 +1,10 @@
-"""Holds QoS 1 and 2 messages for sessions and groups, and sends them as fast as clients confirm them.
+"""Holds the QoS 1 and 2 messages of sessions and shared subscriptions, and paces their delivery.
 
-A mailbox that falls behind has chunks in the place of some copies (`chunks`).
+A *copy* is one message in one mailbox. In a mailbox that falls behind, chunks on disk replace some
+copies (see `chunks`).
 
 Invariant: a connection gets its copies in the order of their numbers. Its node relies on that to
-recognize those that a new hub sends again.
+recognize the copies that a new leader sends again.
 Invariant: a copy keeps its packet id until it is deleted.
 """
 
@@ -31,7 +32,7 @@ from streamlog.model.shares import Shares, room
 MEMORY_BYTES_MAX: Final = 128 << 20
 """The memory of all mailboxes together, in which a message for many mailboxes counts once."""
 CURRENT_BYTES_MAX: Final = 64 << 20
-"""This much more is kept for connected subscribers that hold less than IN_FLIGHT_BYTES_MAX."""
+"""Memory beyond MEMORY_BYTES_MAX, for connected subscribers that hold less than IN_FLIGHT_BYTES_MAX."""
 IN_FLIGHT_MAX: Final = 1_000
 IN_FLIGHT_BYTES_MAX: Final = 2 << 20
 PACKET_IDS: Final = 65_535
@@ -40,17 +41,20 @@ GUEST_IDS: Final = range(60_001, PACKET_IDS + 1)
 
 
 class Surroundings(Protocol):
-    """The services that a node gives its mailboxes."""
+    """The services that a node provides to a hub's mailboxes."""
 
-    def may_take(self, subscription: Subscription) -> bool: ...
+    def may_take(self, subscription: Subscription) -> bool:
+        """Return whether a subscription's user may still read its pattern."""
 
-    def dropped(self, mailbox: Mailbox, count: int) -> None: ...
+    def dropped(self, mailbox: Mailbox, count: int) -> None:
+        """Count and log messages that a mailbox has lost."""
 
-    def count(self, outcome: str, messages: int) -> None: ...
+    def count(self, outcome: str, messages: int) -> None:
+        """Add to the node's counter of the messages that had this outcome."""
 
 
 class Mailboxes:
-    """The copies and the chunks of all sessions and groups."""
+    """The waiting and in-flight messages of all sessions and shared subscriptions of one hub."""
 
     def __init__(self, rows: Rows, audiences: Audiences, node: Surroundings) -> None:
         self._rows, self._audiences, self._node = rows, audiences, node
@@ -79,7 +83,7 @@ class Mailboxes:
                     raise StreamlogError(Reason.HUB_FULL, why, retry_after_ms=1_000)
 
     def put(self, copy: Copy, *, is_checked: bool = False) -> Work[None]:
-        """Send a new copy, or else keep it if its QoS and the limits allow that.
+        """Deliver a new copy: send it at once with QoS 0, or else store it if the limits allow that.
 
         A copy that has passed `check_room` is kept in any case, unless full mailboxes drop.
         """
@@ -100,18 +104,20 @@ class Mailboxes:
         yield
 
     def keep(self, copy: Copy) -> Work[None]:
-        """Send or keep a new copy with QoS 1 or 2, whatever the limits are."""
+        """Store a new copy with QoS 1 or 2 regardless of the limits, and send it if there is room."""
         self._keep(copy)
         yield from self.serve(copy.mailbox)
 
     def note_dropped(self, mailbox: Mailbox, count: int) -> None:
         """Count messages that a subscriber will never get."""
         mailbox.dropped += count
-        if not (isinstance(mailbox, Session) and mailbox.will):  # Its row may be large.
+        if not (isinstance(mailbox, Session) and mailbox.will):
+            # A row with a will may be too large to save for each dropped message.
             self._rows.save(mailbox)
         self._node.dropped(mailbox, count)
 
     def _why_full(self, mailbox: Mailbox, needed_bytes: int) -> str:
+        """Return why a mailbox cannot take this many more bytes, or "" if it can."""
         memory = self.memory
         if mailbox.size_bytes >= self.limit_bytes:
             return (
@@ -131,7 +137,10 @@ class Mailboxes:
         self.index(copy)
 
     def index(self, row: Copy | Chunk) -> None:
-        """Put a saved row at the end of its mailbox, or in the place that its number has there."""
+        """Add a saved copy or chunk to its mailbox, and charge its memory.
+
+        It goes to the end, unless the mailbox has kept a position for its number.
+        """
         mailbox = row.mailbox
         mailbox.waiting[row.number], self.with_messages[mailbox] = row, None
         if isinstance(row, Chunk):
@@ -156,7 +165,11 @@ class Mailboxes:
             self._rows.remind(row, message.expires_at_ms)
 
     def delete(self, row: Copy | Chunk, *, keeps_place: bool = False) -> None:
-        """Delete a row, whether it is waiting or in flight. With `keeps_place`, index its successor."""
+        """Delete a waiting or in-flight row.
+
+        With `keeps_place`, its position in the mailbox is kept, and the caller must register a row
+        with the same number.
+        """
         mailbox = row.mailbox
         if not keeps_place:
             mailbox.waiting.pop(row.number, None)
@@ -204,9 +217,10 @@ class Mailboxes:
         self.delete(row)
 
     def empty(self, mailbox: Mailbox) -> Work[None]:
-        """Delete the messages of a mailbox that ends. Those that it had from a group return there.
+        """Delete the messages of a mailbox that ends. Messages from a shared subscription return to it.
 
-        A QoS 2 message that the client may have got does not return, and the group counts it.
+        A QoS 2 message that the client may have received does not return, and counts as dropped
+        there.
         """
         for row in list(mailbox.waiting.values()):
             group = self._rows.all.get(row.origin) if isinstance(row, Copy) else None
@@ -221,12 +235,12 @@ class Mailboxes:
             yield
 
     def note_unseen(self, session: Session, last_copy: int) -> None:
-        """Take note that a connection's node has not passed on the copies after this one."""
+        """Mark the in-flight copies after `last_copy` as never sent to the client by its node."""
         for copy, is_repeated in session.sent.items():
             copy.is_unseen = copy.number > last_copy and not is_repeated
 
     def take_back(self, session: Session) -> None:
-        """Make the copies in flight the first ones to be sent again."""
+        """Move a session's in-flight copies to the front of its waiting ones."""
         for copy in reversed(session.sent):
             session.waiting[copy.number] = copy
             session.waiting.move_to_end(copy.number, last=False)
@@ -235,7 +249,7 @@ class Mailboxes:
     # Sending.
 
     def serve(self, mailbox: Mailbox) -> Work[None]:
-        """Send the waiting copies for which a session, or the members of a group, have room."""
+        """Send the waiting copies for which a session, or a shared subscription's members, have room."""
         if isinstance(mailbox, Group):
             if len(mailbox.waiting) == 1 or mailbox.busy_at_ms != self._rows.now_ms:
                 while mailbox.waiting and (member := self._next_member(mailbox, _is_free)):
@@ -254,7 +268,7 @@ class Mailboxes:
             yield
 
     def _first(self, mailbox: Mailbox) -> Copy | None:
-        """Return the first waiting copy, or else ask for the chunk that has it."""
+        """Return a mailbox's first waiting copy. If it is on disk, request its chunk and return None."""
         if isinstance(first := next(iter(mailbox.waiting.values())), Copy):
             return first
         self.wanted[first] = None
@@ -263,7 +277,8 @@ class Mailboxes:
     def _take_from_a_group(self, session: Session) -> bool:
         for group, member in session.groups.items():
             if group.waiting and self._is_allowed(member) and (copy := self._first(group)):
-                session.groups[group] = session.groups.pop(group)  # Its groups take turns.
+                # The session's shared subscriptions take turns.
+                session.groups[group] = session.groups.pop(group)
                 self._assign(copy, member)
                 return True
         return False
@@ -285,6 +300,7 @@ class Mailboxes:
         self.delete(first)
 
     def _send(self, session: Session, copy: Copy) -> None:
+        """Give a copy a packet id if it has none, and queue its delivery for the session's node."""
         is_repeated, copy.is_unseen = bool(copy.packet_id) and not copy.is_unseen, False
         if not copy.packet_id:
             if 0 < copy.message.expires_at_ms < self._rows.now_ms:

@@ -26,7 +26,7 @@ from streamlog.serving.error_mapping import to_proto
 def tell(
     state: Sessions, request: pb.TellRequest, is_full: Callable[[], bool]
 ) -> Work[pb.TellResponse]:
-    """Apply a node's batch once, up to the operation after which the round is full."""
+    """Apply a node's batch of operations at most once. Stop early if the round becomes full."""
     audience, response, edits = (
         state.audiences[request.member],
         pb.TellResponse(),
@@ -34,7 +34,7 @@ def tell(
     )
     if request.batch <= (sender := audience.sender).batch:
         return pb.TellResponse.FromString(sender.response)
-    if audience.is_hub:  # It repeats a batch without knowing whether an attempt was made.
+    if audience.is_hub:  # A hub repeats a batch without knowing whether an attempt was made.
         state.rows.save(sender)
         edits, response.position = -1, state.rows.position + 1
     for index, operation in enumerate(request.operations):
@@ -59,7 +59,7 @@ def tell(
 
 
 def _apply(state: Sessions, audience: Audience, told: pb.Operation) -> Work[dict[str, Any]]:
-    """Return the fields of the operation's Result."""
+    """Apply one operation, and return the fields of its Result."""
     if (action := told.WhichOneof("action")) == "publish":
         return (yield from _publish(state, audience, told))
     state.has_promised = True
@@ -86,7 +86,7 @@ def _apply(state: Sessions, audience: Audience, told: pb.Operation) -> Work[dict
 
 def _publish(state: Sessions, audience: Audience, told: pb.Operation) -> Work[dict[str, Any]]:
     if told.connection and told.connection not in audience.sessions and _lasts(told.publish):
-        # It could undo what the client, or its will, has published since.
+        # A stale message could undo what the client, or its will, has published since.
         return {"is_stale": True}
     if told.is_retained and state.rows.is_spread:
         raise unavailable("this node has yet to hear that the sessions are spread")
@@ -152,6 +152,6 @@ def _apply_to(
 
 
 def _lasts(record: bytes) -> bool:
-    """Return whether a message is retained, or is one that its client repeats without an answer."""
+    """Return whether a message is retained, or has a QoS with which its client repeats it."""
     properties = opened(record)[0].properties
     return bool(properties.get("qos", 1) or properties.get("retain"))

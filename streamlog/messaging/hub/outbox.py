@@ -1,9 +1,9 @@
 """Sends one connection's messages to the hubs, so that every subscriber gets them in order.
 
-Most messages go *directly* to each hub that wants them. Those with QoS 2, retained ones and the will
-go *through the home*, which forwards them. A message may take one way only when the other is empty.
-So that a mixed stream does not stop at each message, all that wait ahead of one for the home go there
-too.
+Most messages go *directly* to each hub that has subscribers for them. QoS 2 messages, retained
+messages and the will go *through the home hub*, which forwards them. A message may take one path only
+when nothing is in flight on the other. All messages that wait ahead of one for the home hub go there
+too, so that a mixed stream does not stall at each message.
 """
 
 from __future__ import annotations
@@ -42,12 +42,15 @@ class Outbox:
         self._is_through_home = self._has_will = False
         self._leave: Callable[[], None] | None = None
         self.accepting: dict[int, tuple[pb.Accept, list[Accepted]]] = {}
-        """The messages for the home by their packet ids. A token of 0 marks one that waits."""
+        """The Accept and the callbacks of each message for the home hub, by its packet id.
+
+        An Accept with the token 0 has not been sent yet.
+        """
 
     def put(
         self, hubs: list[Binding], records: Sequence[bytes], done: Callable[[Refusals], None]
     ) -> None:
-        """Give messages with QoS 0 or 1 to their subscribers, and then call `done`."""
+        """Send messages with QoS 0 or 1 to their subscribers' hubs, and then call `done`."""
         size_bytes = sum(map(len, records)) + MESSAGE_OVERHEAD_BYTES * len(records) * len(hubs)
         refusals, waiting = dict[int, StreamlogError](), 0
 
@@ -64,7 +67,7 @@ class Outbox:
         def accepted(index: int, packet_id: int, refusal: StreamlogError | None) -> None:
             if self._to.is_present:
                 self._to.tell(self._to.home, None, release=packet_id)
-                if refusal:  # The home has counted it.
+                if refusal:  # The home hub has counted the refusal.
                     self._destinations.note_refusing(hubs[0])
             stored(None, {index: refusal} if refusal else {})
 
@@ -88,7 +91,7 @@ class Outbox:
         self._add(send, needs_home=hubs[0].kind == RETAINED)
 
     async def store(self, to: Binding, records: Sequence[bytes]) -> Refusals:
-        """Give a repeated message to one destination, after all earlier ones. Raises StreamlogError."""
+        """Send a repeated message to one destination, after all earlier ones. Raises StreamlogError."""
         await self._destinations.changes.until(lambda: not self._unfinished)
         # Each repetition of a retained message would reach the hubs that do not refuse it.
         for hub in self._uplinks.directory.hubs[1:] if to.kind == RETAINED else ():
@@ -100,7 +103,7 @@ class Outbox:
         return await answers.get()
 
     def put_once(self, packet_id: int, record: bytes) -> None:
-        """Give a QoS 2 message to all its destinations. Add the callbacks to `accepting`."""
+        """Send a QoS 2 message through the home hub. The caller adds its callbacks to `accepting`."""
 
         def accepted(_: StreamlogError | None) -> None:
             self._to.count(-len(record))
@@ -112,13 +115,13 @@ class Outbox:
         self._add(partial(self._offer, accept), needs_home=True)
 
     def close(self, leave: Callable[[], None], *, has_will: bool) -> None:
-        """Call `leave` once it, and the will, can no longer overtake a message."""
+        """Call `leave` as soon as neither the Leave nor the will can overtake a message."""
         self._leave, self._has_will = leave, has_will
         self._abandon()
         self._advance()
 
     def _abandon(self) -> None:
-        """Stop waiting for the home's answers, which no longer reach a connection that has left."""
+        """Fail the messages that await the home hub, whose answers cannot reach a closed connection."""
         offered = [key for key, (accept, _) in self.accepting.items() if accept.token]
         for _, callbacks in list(map(self.accepting.pop, offered)):
             callbacks[0](unavailable("the connection is closed"))
@@ -135,6 +138,7 @@ class Outbox:
         self._advance()
 
     def _advance(self) -> None:
+        """Send the waiting messages whose path is free, and then any Leave that is due."""
         while self._waiting:
             through_home = self._for_home > 0 or (self._is_through_home and not self._to.is_present)
             if self._unfinished and through_home != self._is_through_home:
@@ -151,7 +155,7 @@ class Outbox:
             leave()
             self._abandon()
 
-    # The home's answers.
+    # The home hub's answers.
 
     def offer_again(self) -> None:
         """Repeat the unanswered messages, because their answers may have been lost."""
@@ -172,7 +176,7 @@ class Outbox:
         self._to.tell(self._to.home, answered, accept=accept)
 
     def accepted(self, notice: pb.Notice) -> None:
-        """Take the answer to an Accept."""
+        """Complete a message when the home hub has answered its latest Accept."""
         accept, callbacks = self.accepting.get(notice.packet_id, (None, []))
         if accept is not None and accept.token == notice.token:
             del self.accepting[notice.packet_id]

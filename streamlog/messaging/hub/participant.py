@@ -1,4 +1,4 @@
-"""Makes the hubs a part of transactions, for the destinations that have no log of their own (ADR 74)."""
+"""Lets hubs take part in transactions, for the destinations without a log of their own (ADR 74)."""
 
 from __future__ import annotations
 

@@ -44,7 +44,7 @@ class RetainedMessages:
         self.index(new)
 
     def index(self, row: Retained) -> None:
-        """Make a saved message available to subscribers."""
+        """Add a saved retained message to the index, and charge its memory."""
         if row.vhost not in self.by_vhost:
             self.by_vhost[row.vhost] = SortedDict()
         self.by_vhost[row.vhost][f".{row.key}."] = row
@@ -60,7 +60,7 @@ class RetainedMessages:
         self._rows.delete(row)
 
     def matching(self, vhost: str, pattern: str, after: str = "") -> Iterator[Retained | None]:
-        """Yield the messages that match, and None for each step that finds nothing.
+        """Yield the retained messages that match a pattern, and None for each step without a match.
 
         Only the last word of the pattern may be `#`. `after` is a key in the form of the index.
         """
@@ -68,7 +68,7 @@ class RetainedMessages:
             yield from _below(index, ".", pattern.split("."), after)
 
     def page(self, request: pb.ReadRetainedRequest) -> Work[pb.RetainedPage]:
-        """Return the next messages for a new subscription at another hub."""
+        """Return the next page of retained messages for a new subscription at another hub."""
         page, room = pb.RetainedPage(position=self._rows.position), PAGE_BYTES
         for each in self.matching(request.vhost, request.pattern, request.after):
             yield
@@ -86,6 +86,7 @@ class RetainedMessages:
 def _below(
     index: SortedDict[str, Retained], prefix: str, words: list[str], after: str
 ) -> Iterator[Retained | None]:
+    """Yield the messages below a prefix of the index that match the remaining words of a pattern."""
     end = prefix[:-1] + "/"
     if not words:
         yield index.get(prefix) if prefix > after else None

@@ -22,7 +22,7 @@ from streamlog.model.messaging.names import TOPIC_EXCHANGE
 from streamlog.partitions.leader_calls import unavailable
 
 UNUSED_MS: Final = 10_000
-"""A route outlives its last subscription by this long, because clients often return at once."""
+"""How long a route outlives its last subscription, because clients often return at once."""
 COMMANDS_MAX: Final = 500
 WANTED_MAX: Final = 20_000
 
@@ -31,12 +31,15 @@ Route = tuple[str, str]
 
 
 class Routes:
-    """The routes that exist, and those that are to be declared or deleted."""
+    """The catalog bindings that lead to one hub, and the changes to them that are pending."""
 
     def __init__(self, hub: int, used: Collection[Route]) -> None:
         self._used, self._binding = used, subscribers_at(hub)._replace(source=TOPIC_EXCHANGE)
         self._declared: dict[Route, StreamlogError | None] = {}
-        """The routes that every node has, and those that the catalog has lately refused."""
+        """The routes that every node has.
+
+        The value is the error if the catalog has lately refused one.
+        """
         self._unused: OrderedDict[Route, int] = OrderedDict()
         self.wanted: dict[Route, str] = {}
         """The routes to declare, each with the user whose share of the catalog it takes."""
@@ -44,16 +47,19 @@ class Routes:
 
     @property
     def has_commands(self) -> bool:
-        """Whether the catalog must be changed."""
+        """Whether routes wait to be declared or deleted."""
         return bool(self.wanted or self._unwanted)
 
     @property
     def is_waiting(self) -> bool:
-        """Whether `tidy` will have work."""
+        """Whether some routes may be unused, so that `tidy` must run again."""
         return bool(self._unused)
 
     def require(self, route: Route, user: str) -> None:
-        """Raise StreamlogError unless every node has the route. A temporary one has it declared."""
+        """Raise StreamlogError unless every node has the route.
+
+        A missing route is scheduled for declaration, and the error is then retriable.
+        """
         if route not in self._declared:
             if len(self.wanted) < WANTED_MAX:
                 self.wanted.setdefault(route, user)
@@ -68,11 +74,11 @@ class Routes:
             self._unused.move_to_end(each)
 
     def forget(self, vhost: str) -> None:
-        """Take note that the catalog has deleted a virtual host, with its routes."""
+        """Forget the routes of a virtual host that the catalog has deleted."""
         self._declared = {key: each for key, each in self._declared.items() if key[0] != vhost}
 
     def tidy(self, now_ms: int) -> None:
-        """Give up some unused routes. Call this only while all changes are committed."""
+        """Schedule the deletion of routes that have stayed unused. All changes must be committed."""
         for route, since_ms in list(islice(self._unused.items(), COMMANDS_MAX)):
             if abs(now_ms - since_ms) < UNUSED_MS:
                 return
@@ -82,7 +88,7 @@ class Routes:
                 self._unwanted[route] = None
 
     def commands(self) -> list[tuple[pb.Action, Binding]]:
-        """Return the next commands. Report their outcomes before asking for more."""
+        """Return the next commands for the catalog. Report their outcomes before asking for more."""
         deleted = [(pb.ACTION_DELETE, each, "") for each in islice(self._unwanted, COMMANDS_MAX)]
         wanted = [(pb.ACTION_DECLARE, *each) for each in islice(self.wanted.items(), COMMANDS_MAX)]
         return [
@@ -93,7 +99,7 @@ class Routes:
     def report(
         self, action: pb.Action, binding: Binding, error: StreamlogError | None, now_ms: int
     ) -> None:
-        """Take the outcome of a command. After a temporary error, it is returned again."""
+        """Record the outcome of a command. After a retriable error, `commands` returns it again."""
         if error and is_temporary(error):
             return
         self._unwanted.pop(route := (binding.vhost, binding.key), None)

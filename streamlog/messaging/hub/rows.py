@@ -1,8 +1,8 @@
 """Defines the hub's rows, and collects the changes to them.
 
 `proto/streamlog/messaging/v1/rows.proto` explains the stored fields. The other fields are derived
-when a hub begins. A row's number is higher than those of the rows that it refers to. It is used again
-only by a chunk that replaces the row, and when that chunk gives the row back.
+when a hub starts. A row's number is higher than those of the rows that it refers to. It is used again
+only by a chunk that replaces the row, and when that chunk is unpacked.
 """
 
 from __future__ import annotations
@@ -18,47 +18,48 @@ from streamlog.messaging.catalog.state import Stored
 from streamlog.messaging.v1 import catalog_pb2, rows_pb2
 
 ROW_BYTES: Final = 400
-"""The memory that a row counts as, in addition to its message."""
+"""The memory that is charged for each row, in addition to its message."""
 
 ResultT = TypeVar("ResultT")
 Work = Generator[None, None, ResultT]
-"""A change that yields after each small step, so that the event loop can run other things."""
+"""A generator that changes a hub's state, and yields after each small step for the event loop."""
 
 
 @dataclass(slots=True, eq=False, kw_only=True)
 class Row:
-    """An element of the hub's state. Its number is 0 until it is saved."""
+    """The base class of everything that a hub stores. `number` is 0 until the row is saved."""
 
     number: int = 0
     due_ms: int = 0
+    """When `Rows.take_due` returns the row, on the wall clock, or 0 for never."""
 
 
 @dataclass(slots=True, eq=False)
 class Message(Row):
-    """A message, which is stored for as long as another row holds it."""
+    """A message in a hub. It is stored for as long as another row refers to it."""
 
     record: bytes
     expires_at_ms: int = 0
     holders: int = 0
     copies: int = 0
     payer: str = ""
-    """The user whose share of the mailboxes' memory it uses while it has copies."""
+    """The user who is charged for the message's memory while it is in any mailbox."""
     offset: int = -1
-    """Where it was last written to `__mailboxes`, if this hub knows that."""
+    """The offset at which the message was last written to `__mailboxes`, or -1 if unknown."""
     is_counted: bool = False
-    """Whether a chunk counts that record among its `disk_bytes`."""
+    """Whether a chunk already includes the message's record in its `disk_bytes`."""
     position: int = 0
-    """Where the central hub took it, if it has passed there and this hub knows that."""
+    """The central hub's `Rows.position` when the message passed it, or 0 if unknown."""
 
     @property
     def size_bytes(self) -> int:
-        """The memory that the message counts as."""
+        """The memory that is charged for the message."""
         return len(self.record) + ROW_BYTES
 
 
 @dataclass(slots=True, eq=False)
 class Mailbox(Row):
-    """A session or a group, with the copies that it has yet to send."""
+    """The base class of a session and a shared subscription, which both hold undelivered messages."""
 
     vhost: str
     user: str
@@ -68,12 +69,12 @@ class Mailbox(Row):
     size_bytes: int = 0
     """The number and the size of its messages, whether they are in flight, waiting or on disk."""
     waiting: OrderedDict[int, Copy | Chunk] = field(default_factory=OrderedDict)
-    """The rows by their numbers, in order."""
+    """The copies and chunks that wait to be sent, by their row numbers, in delivery order."""
 
 
 @dataclass(slots=True, eq=False)
 class Session(Mailbox):
-    """Everything that the cluster knows about one client."""
+    """An MQTT session: one client's subscriptions, messages, will and current connection."""
 
     client_id: str = ""
     roles: tuple[str, ...] = ()
@@ -92,26 +93,29 @@ class Session(Mailbox):
     receipts: dict[int, Receipt] = field(default_factory=dict)
     by_packet_id: dict[int, Copy] = field(default_factory=dict)
     sent: dict[Copy, bool] = field(default_factory=dict)
-    """The copies in flight on this connection, and whether each is repeated. All others are waiting."""
+    """The unacknowledged copies on this connection, each with whether it was sent before."""
     sent_bytes: int = 0
     last_packet_id: int | None = None
-    """It is not stored, so it is None after a failover or a restore."""
+    """The last packet id that was assigned. It is None after a failover or a restore."""
 
 
 @dataclass(slots=True, eq=False)
 class Group(Mailbox):
-    """A shared subscription. Its members take turns."""
+    """An MQTT shared subscription, whose members take turns to get its messages."""
 
     name: str = ""
     pattern: str = ""
     members: OrderedDict[Subscription, None] = field(default_factory=OrderedDict)
     busy_at_ms: int = 0
-    """The last round in which no member had room. A member that gets room serves itself."""
+    """The time of the last round in which no member had room.
+
+    A member that gets room takes the waiting messages itself.
+    """
 
 
 @dataclass(slots=True, eq=False)
 class Subscription(Row):
-    """A session's interest in the routing keys that match a pattern."""
+    """A session's subscription to the routing keys that match a pattern."""
 
     session: Session
     pattern: str
@@ -121,17 +125,20 @@ class Subscription(Row):
     retain_as_published: bool
     identifier: int
     since: int = 0
-    """Its retained messages have included the effects of all messages up to this position."""
+    """The central hub's position at which the subscription got its retained messages.
+
+    Messages up to this position are not delivered again.
+    """
 
     @property
     def identifiers(self) -> tuple[int, ...]:
-        """The identifier, if there is one."""
+        """The subscription identifier of MQTT 5 as a tuple, which is empty if there is none."""
         return (self.identifier,) if self.identifier else ()
 
 
 @dataclass(slots=True, eq=False)
 class Copy(Row):
-    """A message for one mailbox. A copy with QoS 0 is never saved."""
+    """One message's entry in one mailbox. A copy with QoS 0 is never saved."""
 
     mailbox: Mailbox
     message: Message
@@ -142,17 +149,17 @@ class Copy(Row):
     packet_id: int = 0
     is_released: bool = False
     is_unseen: bool = False
-    """Whether this hub knows that the client was never sent it, although it has a packet id."""
+    """Whether the copy is known never to have reached the client, although it has a packet id."""
 
     @property
     def size_bytes(self) -> int:
-        """The memory that the copy counts as, without its message."""
+        """The memory that is charged for the copy, without its message."""
         return ROW_BYTES + 16 * len(self.identifiers)
 
 
 @dataclass(slots=True, eq=False)
 class Chunk(Row):
-    """Consecutive copies that were never sent, and whose messages are on disk. It never changes."""
+    """An immutable row that replaces consecutive unsent copies, whose messages are on disk."""
 
     mailbox: Mailbox
     index: bytes
@@ -170,7 +177,7 @@ class Chunk(Row):
 
 @dataclass(slots=True, eq=False)
 class Retained(Row):
-    """The message that new subscribers of a routing key get."""
+    """An MQTT retained message, which each new subscriber of its routing key gets."""
 
     vhost: str
     key: str
@@ -181,7 +188,7 @@ class Retained(Row):
 
 @dataclass(slots=True, eq=False)
 class Receipt(Row):
-    """The packet id of a QoS 2 message that its publisher may still repeat."""
+    """The record of a published QoS 2 message, by which a repetition of its packet id is recognized."""
 
     session: Session
     packet_id: int
@@ -207,7 +214,7 @@ class Forward(Row):
 
 @dataclass(slots=True, eq=False)
 class Sender(Row):
-    """The last batch of a node or of another hub, and the response to it."""
+    """The last batch of operations from a node or another hub, with the response for a repetition."""
 
     member: int
     batch: int = 0
@@ -216,7 +223,7 @@ class Sender(Row):
 
 @dataclass(slots=True, eq=False)
 class Commit(Row):
-    """The messages of a transaction until it ends, and then the outcome until its node collects it."""
+    """A transaction's messages until it ends, and then its outcome until its node fetches that."""
 
     user: str
     refusal: bytes = b""
@@ -228,7 +235,7 @@ class Commit(Row):
 
 @dataclass(slots=True, eq=False)
 class Spread(Row):
-    """The fact that this hub is one of several."""
+    """A row whose presence says that sessions are spread over several hubs."""
 
     hub: int
 
@@ -263,7 +270,7 @@ _REFERENCES: Final = ("session", "mailbox", "message")
 
 
 class Rows:
-    """All rows by their numbers, with the changes that are not committed yet."""
+    """A hub's rows by their numbers, with the changes that are not committed yet."""
 
     def __init__(self, stored: Stored, number_min: int = 0, now_ms: int = 0, hub: int = 0) -> None:
         self.hub = hub
@@ -275,7 +282,7 @@ class Rows:
         self._reminders: SortedList[tuple[int, int]] = SortedList()
         self.edits = self.changed_bytes = 0
         self.now_ms = now_ms
-        """The time of the current round."""
+        """The wall-clock time of the current round."""
         self.is_spread = any(isinstance(each, Spread) for each in self.all.values())
 
     @property
@@ -289,13 +296,13 @@ class Rows:
         return self._last_number
 
     def spread(self) -> None:
-        """Store that this hub is one of several."""
+        """Record that sessions are spread over several hubs."""
         if not self.is_spread:
             self.is_spread = True
             self.save(Spread(self.hub))
 
     def save(self, row: Row) -> None:
-        """Store a new or changed row, as it will be at the end of the round."""
+        """Mark a new or changed row for storing. Its state at the end of the round is stored."""
         if row.number not in self.all:
             if isinstance(row, Copy | Retained | Forward):
                 if not row.message.holders:
@@ -309,7 +316,7 @@ class Rows:
         self.edits += 1
 
     def put_back(self, row: Message | Copy | Chunk) -> None:
-        """Store a row under the number that it has, which no other row may have now."""
+        """Save a row under its existing number, which no other row may have now."""
         if isinstance(row, Copy):
             if not row.message.holders:
                 self.put_back(row.message)
@@ -318,7 +325,7 @@ class Rows:
         self.save(row)
 
     def delete(self, row: Row) -> None:
-        """Delete a row, and its message if no other row holds that."""
+        """Delete a row, and its message too if no other row refers to that."""
         self.remind(row, 0)
         del self.all[row.number]
         self._changed[row.number] = None
@@ -329,7 +336,7 @@ class Rows:
                 self.delete(row.message)
 
     def remind(self, row: Row, due_ms: int) -> None:
-        """Have `take_due` return a saved row at this time, or with 0 never."""
+        """Set the time at which `take_due` returns a saved row. A time of 0 cancels the timer."""
         if row.due_ms:
             self._reminders.remove((row.due_ms, row.number))
         if due_ms:
@@ -337,7 +344,7 @@ class Rows:
         row.due_ms = due_ms
 
     def take_due(self) -> Row | None:
-        """Return the next row whose time has come."""
+        """Return the next row whose timer is due, and clear that timer."""
         if not self._reminders or self._reminders[0][0] > self.now_ms:
             return None
         self.remind(row := self.all[self._reminders[0][1]], 0)

@@ -3,10 +3,11 @@
 Packet ids and wills are not saved. Clients have moved on since the backup, so an old packet id would
 make a new message look like a repetition.
 
-A saved guest is merged with its session, and a restore divides each session again. So a backup does
-not depend on the number of hubs.
+A backup merges each guest session with its main session, and a restore divides them again. So a
+backup does not depend on the number of hubs.
 
-Invariant: a restore changes no session, group or retained message that clients have made.
+Invariant: a restore changes no session, shared subscription or retained message that clients have
+created.
 Invariant: restoring a piece again has no effect, because each mailbox remembers its last message.
 """
 
@@ -32,7 +33,7 @@ from streamlog.serving.error_mapping import parse
 from streamlog.v1.record_pb2 import Record
 
 COPIES_PER_PIECE: Final = 10_000
-"""A message with more copies is saved several times, so that each piece fits into a request."""
+"""The most copies in one piece of a backup. A message with more is saved in several pieces."""
 RESTORED_KEY: Final = 1 << 62
 """The guest key of restored sessions. No hub issues it."""
 
@@ -121,7 +122,10 @@ def _name_of(session: SessionRow) -> tuple[str, str, str]:
 
 
 def merged(pieces: Sequence[SavedPiece]) -> list[SavedPiece]:
-    """Return the pieces of all hubs, sessions first. A session keeps its key if its guest is missing."""
+    """Merge the backup pieces of all hubs, with sessions first and guests joined to their sessions.
+
+    A session keeps its guest key if its guest is missing.
+    """
     sessions = [each for each in pieces if each.HasField("session")]
     guests = {_name_of(e.session): e for e in sessions if e.session.guest_key and not e.hub}
     sessions = [deepcopy(each) for each in sessions if each.hub or not each.session.guest_key]
@@ -134,7 +138,7 @@ def merged(pieces: Sequence[SavedPiece]) -> list[SavedPiece]:
 
 
 def divided(pieces: Sequence[SavedPiece], directory: Directory) -> dict[int, list[SavedPiece]]:
-    """Return each hub's share of merged pieces, with the central hub last. Raises INVALID_REQUEST."""
+    """Divide merged pieces among the hubs, with the central hub last. Raises INVALID_REQUEST."""
     shares: dict[int, list[SavedPiece]] = defaultdict(list)
 
     def hub_for(copy: SavedCopy) -> int:
@@ -166,7 +170,7 @@ def divided(pieces: Sequence[SavedPiece], directory: Directory) -> dict[int, lis
 
 
 async def restore_pieces(hub: Hub, pieces: Sequence[SavedPiece]) -> None:
-    """Return once the pieces are committed, and every node routes to their subscriptions."""
+    """Restore pieces at a hub, and wait until they are committed and their subscriptions are routed."""
     for each in pieces:  # An older node has not checked them.
         for part in (each, *each.backlog):
             _check(part)

@@ -39,7 +39,7 @@ _LOG = logging.getLogger(__name__)
 
 
 class Seat:
-    """The place of the hubs on one node. It implements `subscriptions.Surroundings`."""
+    """Runs the hubs whose partitions this node leads, and provides the node's services to them."""
 
     def __init__(
         self,
@@ -62,7 +62,7 @@ class Seat:
         self.hubs: dict[int, Hub] = {}
         """The hubs that run on this node, by their numbers."""
         self.duties: list[Callable[[Hub], Coroutine[Any, Any, None]]] = []
-        """Further work that runs for as long as a hub does."""
+        """Additional tasks that are started for each hub, and run for as long as it does."""
         self._decisions: dict[tuple[str, str, tuple[str, ...], str], bool] = {}
         self._log_limit = LogLimit(lambda: clock.monotonic_ms() / 1_000)
         cluster.view.on_policy_changed(self._decisions.clear)
@@ -86,11 +86,12 @@ class Seat:
         return await hub.do(hub.state.retained.page(request), confirms=True)
 
     async def _lead(self, replica: CatalogReplica) -> None:
+        """Load a hub's state and run the hub, for as long as this node leads its partition."""
         mirror, stored, number = self._mirror, replica.state, replica.hub
         parts = stored, replica.version_min, self._clock.wall_ms(), number
         state = await self._worker.run(lambda: Sessions(Rows(*parts), self))
         await mirror.changes.until(lambda: mirror.is_current and mirror.version >= stored.version)
-        epochs = Epochs(self._cluster)  # The node's own epochs would overtake those of the hub.
+        epochs = Epochs(self._cluster)  # The node's shared epochs would overtake the hub's.
         ways = self._destinations, self._uplinks, epochs
         hub = self.hubs[number] = Hub(
             state, replica, mirror, *ways, self._clock, self._log_of(number), self
@@ -128,13 +129,16 @@ class Seat:
         return self._decisions.setdefault(key, True)
 
     def check_disk(self, hub: int) -> None:
-        """Refuse a message whose commit would need a disk's reserve, which a hub's log may use."""
+        """Raise HUB_FULL if committing a message would need the reserve of a full disk.
+
+        A hub's log may use that reserve, so the write itself would not be refused.
+        """
         if node := self._mirror.caller.node if self._space.is_full else self._full_follower(hub):
             why = f"the disk of node {node}, which keeps the sessions, is full"
             raise StreamlogError(Reason.HUB_FULL, why, retry_after_ms=1_000)
 
     def _full_follower(self, hub: int) -> int:
-        """Return a node with a full disk if the others are not a majority, or else 0."""
+        """Return a replica's node whose disk is full, or 0 if a majority of the replicas has space."""
         mirror = self._mirror
         at = self.directory.known_partition_of(hub) if mirror.full_nodes else None
         if not (partition := at and self._view.partition(*at)):

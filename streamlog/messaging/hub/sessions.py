@@ -1,4 +1,4 @@
-"""Holds the sessions of a hub, and begins and ends their connections, wills and lives.
+"""Holds the MQTT sessions of a hub, and handles their connections, wills and expiry.
 
 Invariant: a session has at most one connection.
 """
@@ -42,17 +42,20 @@ from streamlog.serving.error_mapping import to_proto
 
 SESSIONS_MAX: Final = 100_000
 WILL_BYTES: Final = 2 * ROW_BYTES
-"""A session counts once more for each WILL_BYTES of its will."""
+"""A session counts as one more against SESSIONS_MAX for each time this many bytes of its will."""
 FORMER_MS: Final = 3_600_000
-"""For this long, a node that was cut off may return and repeat its last batch without effect."""
+"""How long a removed node's last batch is remembered, so that repeating it has no effect."""
 FAREWELL_MS: Final = 1_000
-"""A takeover waits this long for the node of a connection with a will, which may have a DISCONNECT."""
+"""How long a takeover waits for the former connection to close, if that has a will.
+
+Its node may have a DISCONNECT that cancels the will.
+"""
 NEVER: Final = 0xFFFF_FFFF
 """The expiry interval of a session that does not expire."""
 
 
 class Sessions:
-    """The whole state of the hub."""
+    """The whole in-memory state of one hub: sessions, subscriptions, mailboxes and forwards."""
 
     def __init__(self, rows: Rows, node: Surroundings) -> None:
         self.rows, self.audiences, self.shares = rows, Audiences(), Shares(SESSIONS_MAX)
@@ -64,14 +67,17 @@ class Sessions:
         self.by_vhost: dict[str, SortedDict[tuple[str, str], Session]] = {}
         """The sessions of each virtual host, by their user and client id."""
         self.guests: dict[Session, None] = {}
-        """The sessions that hold the shared subscriptions of sessions at other hubs."""
+        """The guest sessions, which hold the shared subscriptions of sessions at other hubs."""
         self.has_promised = False
-        """Whether the round did more than pass on QoS 0 messages, which a deposed hub may do."""
+        """Whether the round must commit, even without changes, to prove that this hub still leads.
+
+        It need not if it has only passed on QoS 0 messages, which a deposed hub may do.
+        """
         for each in rows.all.values():
             self.index(each)
 
     def index(self, row: Row) -> None:
-        """Make a saved row take effect, after the rows that it refers to."""
+        """Add a saved row to the in-memory indexes. The rows that it refers to must come first."""
         match row:
             case Copy() | Chunk():
                 self.mailboxes.index(row)
@@ -99,7 +105,7 @@ class Sessions:
 
     @property
     def count(self) -> int:
-        """The number of sessions that are no guests."""
+        """The number of sessions, not counting guests."""
         return sum(map(len, self.by_vhost.values())) - len(self.guests)
 
     def named(self, name: SessionRow) -> Session | None:
@@ -177,10 +183,10 @@ class Sessions:
             yield from self.mailboxes.serve(session)
             yield
 
-    # The ends of things.
+    # Disconnection, expiry and deletion.
 
     def disconnect(self, session: Session, why: StreamlogError | None) -> Work[None]:
-        """End a session's connection if it has one, and carry out its will and expiry if they are due."""
+        """End a session's connection, if any. Publish its will and expire it if those are due."""
         self._detach(session, why)
         away_ms = max(0, self.rows.now_ms - session.left_at_ms)
         if away_ms >= 1_000 * session.expiry_s:
@@ -233,13 +239,13 @@ class Sessions:
             yield from self.forwards.publish(session, will, None)
 
     def expire(self, row: Row) -> Work[None]:
-        """Handle a row whose time has come."""
+        """Handle a row whose timer is due, such as a will, an expired session or an expired message."""
         match row:
             case Session():
                 yield from self.disconnect(row, None)
             case Copy() | Chunk():
                 self.mailboxes.expire(row)
-                if isinstance(row, Chunk):  # It may have held up the copies behind it.
+                if isinstance(row, Chunk):  # The chunk may have blocked the copies behind it.
                     yield from self.mailboxes.serve(row.mailbox)
             case Retained():
                 self.retained.delete(row)
@@ -254,7 +260,7 @@ class Sessions:
         yield
 
     def remove_member(self, member: int, is_full: Callable[[], bool]) -> Work[None]:
-        """End the connections of a process that has left the catalog, until the round is full."""
+        """Disconnect the sessions of a node that has left the catalog, until the round is full."""
         lost = unavailable("this node was cut off from the cluster")
         for session in list(self.audiences[member].sessions.values()):
             if is_full():
@@ -285,6 +291,6 @@ class Sessions:
 
 
 def _next_event_ms(session: Session) -> int:
-    """Return when the will of a session without a connection is due, or else its end, or else 0."""
+    """Return when a disconnected session's will or expiry is due, whichever is first, or 0 for never."""
     after_s = min(session.expiry_s, session.will_delay_s if session.will else NEVER)
     return 0 if after_s == NEVER else session.left_at_ms + 1_000 * after_s

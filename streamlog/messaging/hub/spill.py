@@ -1,8 +1,8 @@
-"""Moves waiting messages to the topic `__mailboxes` and back, beside the hub's rounds (ADR 75).
+"""Moves waiting messages to the topic `__mailboxes` and back, outside the hub's rounds (ADR 75).
 
 A record counts only once a committed chunk refers to it. Whatever a failure leaves is therefore
-garbage, which a trim removes. A forgotten session would keep that from happening, so its records are
-written again at the end when most of the log is garbage.
+garbage, which a trim removes. An abandoned session would block trimming forever, so its records are
+written again at the end of the log when most of the log is garbage.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ SPILL_BYTES: Final = 2 << 20
 """Waiting messages go to the disk when the mailboxes' memory has grown by this much."""
 BATCH_BYTES: Final = 256 << 10
 GARBAGE_BYTES: Final = 64 << 20
-"""The log may have this much, and two segments, more than twice what its chunks need."""
+"""The log is rewritten once it exceeds twice its live data by this much plus two segments."""
 MOVED_MAX: Final = 100_000
 TIDY_S: Final = 5.0
 RETRY_S: Final = 0.5
@@ -85,7 +85,7 @@ class MailboxLog:
         return range(stored.base_offset, stored.base_offset + len(batch))
 
     async def read(self, offsets: Iterable[int]) -> dict[int, Record]:
-        """Return those of these records that exist."""
+        """Return the records at these offsets, leaving out any that no longer exist."""
         at, runs, found = await self.partition(), list[list[int]](), dict[int, Record]()
         bounds = await self.access.bounds(at)
         for offset in sorted({each for each in offsets if bounds.start <= each < bounds.end}):
@@ -112,7 +112,7 @@ class MailboxLog:
 
 
 class Rounds(Protocol):
-    """The hub, as its spill sees it."""
+    """The part of `Hub` that `Spill` needs: its state, and a way to run work in a round."""
 
     state: Sessions
     changes: Changes
@@ -121,30 +121,30 @@ class Rounds(Protocol):
 
 
 class Spill:
-    """The work of one hub on the log of its mailboxes."""
+    """The background tasks that write one hub's waiting messages to disk, read them back, and trim."""
 
     def __init__(self, hub: Rounds, log: MailboxLog, check_disk: Callable[[], None]) -> None:
         self._hub, self._log, self._check_disk = hub, log, check_disk
         self._mailboxes, self._chunks = hub.state.mailboxes, hub.state.chunks
         self.is_enabled = self._is_writing = False
         self._trimmed_to = self._floor_bytes = 0
-        """The least memory that the mailboxes have had since they last went to the disk."""
+        """The least memory that the mailboxes have used since they were last written to disk."""
         self._writes = 1
-        """It is 0 while the log is known to be empty."""
+        """A counter that rises with each write. It is 0 while the log is known to be empty."""
 
     def duties(self) -> Sequence[Coroutine[Any, Any, None]]:
         """Return the tasks that run for as long as the hub does."""
         return self._write(), self._read(), self._tidy()
 
     async def keep_up(self) -> None:
-        """Hold new work back while messages arrive faster than they go to the disk."""
+        """Delay new work while messages arrive faster than they are written to disk."""
         if self._is_writing:
             await self._hub.changes.until(
                 lambda: not self._is_writing or self._growth() < 2, BEHIND_S
             )
 
     def _growth(self) -> float:
-        """Return the growth of the mailboxes' memory, where 1 is enough to go to the disk."""
+        """Return how much the mailboxes' memory has grown, where 1 is enough to write to disk."""
         memory = self._mailboxes.memory
         self._floor_bytes = floor = min(self._floor_bytes, memory.used)
         step_bytes = min(SPILL_BYTES, max((memory.limit - floor) // 4, SPILL_BYTES // 32))
@@ -188,7 +188,10 @@ class Spill:
                 await self._log.pause_after(error)
 
     async def _tidy(self) -> None:
-        """Trim the log. Records that were written in the last TIDY_S may still get their chunks."""
+        """Keep trimming the log.
+
+        Records from the last TIDY_S are kept, as chunks may yet refer to them.
+        """
         end, writes, log = 0, 0, self._log
         while True:
             await self._hub.changes.until(lambda: self._writes and log.exists)
@@ -226,7 +229,7 @@ class Spill:
             self._trimmed_to = start
 
     async def _move(self, chunks: list[Chunk], moved: dict[int, int], end: int) -> None:
-        """Write the messages of chunks again. `moved` has the new offsets of those that are shared."""
+        """Write the messages of chunks again at the log's end. `moved` maps old offsets to new ones."""
         if len(moved) > MOVED_MAX:
             moved.clear()
         indexes = [decode_index(each.index) for each in chunks]

@@ -1,4 +1,4 @@
-"""Keeps the subscriptions of all sessions, and gives each message to those that match it.
+"""Keeps the subscriptions of a hub's sessions, and gives each message to the matching ones.
 
 The catalog's own index finds the matching patterns, because each pattern has a route there.
 """
@@ -41,12 +41,12 @@ from streamlog.v1.record_pb2 import Record
 SUBSCRIPTIONS_MAX: Final = 200_000
 SESSION_SUBSCRIPTIONS_MAX: Final = 10_000
 SHARED_MAX: Final = 1_000
-"""The most members of a group, and the most groups of a session."""
+"""The most members of a shared subscription, and the most shared subscriptions of a session."""
 _TIME_MS_MAX: Final = 1 << 62
 
 
 class Limits(NamedTuple):
-    """The present settings for mailboxes."""
+    """The current settings for mailboxes: their size, whether full ones refuse, and use of the disk."""
 
     size_bytes: int
     refuses: bool
@@ -54,24 +54,28 @@ class Limits(NamedTuple):
 
 
 class Surroundings(mailboxes.Surroundings, Protocol):
-    """The services that a node gives its hub."""
+    """The services that a node provides to its hubs."""
 
     @property
     def topology(self) -> Topology: ...
 
     def limits(self) -> Limits: ...
 
-    def check_disk(self, hub: int) -> None: ...
+    def check_disk(self, hub: int) -> None:
+        """Raise HUB_FULL if the disks of a hub's replicas are too full to store a message."""
 
-    def check_sender(self, session: Session, key: str) -> None: ...
+    def check_sender(self, session: Session, key: str) -> None:
+        """Raise PERMISSION_DENIED unless the session's user may still publish to a routing key."""
 
-    def check_destination(self, to: Binding) -> None: ...
+    def check_destination(self, to: Binding) -> None:
+        """Raise StreamlogError if a binding leads to a topic in which it may not store messages."""
 
-    def refused(self, to: Binding, error: StreamlogError) -> None: ...
+    def refused(self, to: Binding, error: StreamlogError) -> None:
+        """Count and log that a destination has refused a message."""
 
 
 class Subscriptions:
-    """The subscriptions, with the mailboxes and the retained messages that serve them."""
+    """A hub's subscriptions, with the mailboxes and the retained messages that serve them."""
 
     def __init__(self, rows: Rows, audiences: Audiences, node: Surroundings) -> None:
         self._rows, self._node = rows, node
@@ -79,12 +83,12 @@ class Subscriptions:
         self.retained, self.shares = RetainedMessages(rows), Shares(SUBSCRIPTIONS_MAX)
         self.by_route: dict[Route, dict[Subscription | Group, None]] = {}
         self.groups: SortedDict[tuple[str, str, str], Group] = SortedDict()
-        """The groups by their virtual host, pattern and name."""
+        """The shared subscriptions, by their virtual host, pattern and name."""
         self.watches = Watches(rows)
         self.routes = Routes(rows.hub, ChainMap[Route, Any](self.by_route, self.watches.by_route))
 
     def index(self, row: Subscription | Group) -> None:
-        """Make a saved subscription or group take effect."""
+        """Add a saved subscription or shared subscription to the in-memory indexes."""
         if isinstance(row, Group):
             self.groups[row.vhost, row.pattern, row.name] = row
             self.by_route.setdefault((row.vhost, row.pattern), {})[row] = None
@@ -101,7 +105,7 @@ class Subscriptions:
     def add(self, new: Subscription, retain_handling: int, page: RetainedPage | None) -> Work[bool]:
         """Add a subscription, or replace its options. Raises StreamlogError before any change.
 
-        Return False if that needs a page of retained messages first, or a further one.
+        Return False if the caller must first fetch a page of retained messages, or another page.
         """
         session = new.session
         if not (known := session.subscriptions.get((new.pattern, new.group))):
@@ -172,7 +176,10 @@ class Subscriptions:
                 yield from self.mailboxes.put(copy)
 
     def delete(self, row: Subscription) -> Work[None]:
-        """Delete a subscription. A group ends with its last member, and loses its messages."""
+        """Delete a subscription.
+
+        A shared subscription ends with its last member, and loses its messages.
+        """
         session, route = row.session, (row.session.vhost, row.pattern)
         del session.subscriptions[row.pattern, row.group]
         self.shares.give(session.user)
@@ -281,5 +288,5 @@ class Subscriptions:
 
 
 def _hides(pattern: str, key: str) -> bool:
-    """Return whether the key begins with `$`, which a leading wildcard does not match."""
+    """Return whether the key begins with `$` and the pattern does not, so that MQTT forbids a match."""
     return key.startswith("$") and not pattern.startswith("$")

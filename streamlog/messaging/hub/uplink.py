@@ -1,7 +1,7 @@
 """Connects one node to each hub, across the hub's failovers.
 
-The operations of all clients travel in order, in one batch at a time, which a hub applies once.
-A second call waits for the hub's notices.
+The operations of all clients travel in order, in one batch at a time, which a hub applies once. A
+second call polls for the hub's notifications.
 """
 
 from __future__ import annotations
@@ -33,18 +33,18 @@ from streamlog.serving.error_mapping import from_proto
 RETRY_S: Final = 0.05
 DELIVERY_BYTES: Final = 150
 MESSAGE_BYTES: Final = 1_000
-"""The memory that a delivery and a message count as, in addition to the message's record."""
+"""The memory that is charged for a decoded message, in addition to its record."""
 FETCHES_MAX: Final = 64
 """How many pages of retained messages a node passes from the central hub to another at a time."""
 REVIEW_S: Final = 3 * LAPSED_S
-"""How long a review waits for a hub. This is enough for a failover."""
+"""How long a node waits for a hub to clean up after deleted users. This is enough for a failover."""
 _EMPTY: Final = pb.Result()
 
 Done = Callable[[pb.Result], object]
 
 
 class Message:
-    """A message that all its recipients on a node share."""
+    """A message that was decoded once, and that all its recipients on a node share."""
 
     __slots__ = ("_clock", "_expires_at_ms", "body", "encoded", "envelope", "holders", "size_bytes")
 
@@ -52,7 +52,7 @@ class Message:
         (self.envelope, self.body), self.size_bytes = opened(data := row.record), len(data)
         self._expires_at_ms, self._clock, self.holders = row.expires_at_ms, clock, 0
         self.encoded: dict[Any, Any] = {}
-        """A place where adapters may keep their encodings of the message."""
+        """A cache in which protocol adapters may keep their encodings of the message."""
 
     def add_holder(self) -> int:
         """Count one more waiting delivery, and return the bytes that it adds."""
@@ -76,19 +76,23 @@ class Message:
 
 
 class Recipient(Protocol):
-    """A client, as the uplink sees it."""
+    """The callbacks by which an `Uplink` passes a hub's notifications to one connection."""
 
-    def notice(self, hub: int, notice: pb.Notice, message: Message | None) -> None: ...
+    def notice(self, hub: int, notice: pb.Notice, message: Message | None) -> None:
+        """Handle a delivery, the answer to an Accept, or the hub's order to close the connection."""
 
-    def wake(self) -> None: ...
+    def wake(self) -> None:
+        """Let the adapter take the deliveries that have arrived."""
 
-    def ask_again(self, uplink: Uplink) -> None: ...
+    def ask_again(self, uplink: Uplink) -> None:
+        """Repeat the requests whose answers may have been lost, as after the hub's failover."""
 
-    def end(self, error: StreamlogError) -> None: ...
+    def end(self, error: StreamlogError) -> None:
+        """Close the connection with this error."""
 
 
 class Uplinks(dict[int, "Uplink"]):
-    """A node's uplinks, by the numbers of their hubs. A missing one is created."""
+    """A node's hub clients, by the numbers of their hubs. A missing one is created on access."""
 
     def __init__(
         self,
@@ -108,7 +112,7 @@ class Uplinks(dict[int, "Uplink"]):
         return self.setdefault(hub, Uplink(hub, *self._parts))
 
     async def review(self, hubs: Iterable[int], what: str) -> None:
-        """Wait until hubs have deleted what deleted users and virtual hosts have left.
+        """Wait until these hubs have removed the data of deleted users and virtual hosts.
 
         Raises LEADER_NOT_AVAILABLE, which says that `what` cannot be created.
         """
@@ -122,7 +126,7 @@ class Uplinks(dict[int, "Uplink"]):
 
 
 class Uplink:
-    """One node's way to one hub."""
+    """One node's client of one hub. It sends operations in batches, and polls for notifications."""
 
     def __init__(
         self,
@@ -137,12 +141,12 @@ class Uplink:
         self._clock, self._tasks = clock, tasks
         self.clients: dict[int, Recipient] = {}
         self.operations: deque[tuple[pb.Operation, Done | None, float]] = deque()
-        """The operations that are not answered, each with its callback and its time."""
+        """The unanswered operations, each with its callback and the time of its first attempt."""
         self.fetches = asyncio.Semaphore(FETCHES_MAX)
         self._batch, self._is_sending, self._is_listening = 0, False, False
 
     def add(self, connection: int, client: Recipient) -> None:
-        """Pass the notices of a connection to its client, until that is removed from `clients`."""
+        """Pass a connection's notifications to a receiver, until that is removed from `clients`."""
         self.clients[connection] = client
         if not self._is_listening:
             self._is_listening = True
@@ -166,9 +170,9 @@ class Uplink:
         done: Callable[[Refusals], None],
         connection: int = 0,
     ) -> None:
-        """Give serialized records to this hub's subscribers, and then call `done`.
+        """Send serialized records to this hub's subscribers, and then call `done` with any refusals.
 
-        With a connection, they are refused if that has lost its session at this hub.
+        With a connection, they are refused if the connection has lost its session at this hub.
         """
         refusals, is_retained = dict[int, StreamlogError](), to.kind == RETAINED
 
@@ -191,14 +195,14 @@ class Uplink:
             self.tell(operation, partial(answered, index))
 
     async def insist(self, request: pb.TellRequest) -> pb.TellResponse:
-        """Repeat another hub's batch until it is answered."""
+        """Send a batch that a local hub forwards to this hub, and retry until it is answered."""
         while True:
             with suppress(StreamlogError):
                 return await self.call("TellHub", request, pb.TellResponse)
             await asyncio.sleep(RETRY_S)
 
     def end_stale(self, connection: int) -> StreamlogError:
-        """End a connection whose operation was stale, so that its client repeats that on the next."""
+        """Close a connection that has lost its session, so that its client reconnects and repeats."""
         error = StreamlogError(Reason.SESSION_TAKEN_OVER, "the connection has lost its session")
         if client := self.clients.get(connection):
             client.end(error)

@@ -1,10 +1,10 @@
 """Gives a new subscription the retained messages, which its node fetches from the central hub.
 
-A *watch* notes the retained messages that pass this hub while the node is fetching. They replace the
-fetched ones, and the subscription begins in the same step. The central hub keeps each retained
+A *watch* records the retained messages that pass this hub while the node is fetching. They replace
+the fetched ones, and the subscription begins in the same step. The central hub keeps each retained
 message before any other hub gets it.
 
-Invariant: each retained message is fetched, noted, or delivered to the subscription.
+Invariant: each retained message is fetched, recorded by a watch, or delivered to the subscription.
 """
 
 from __future__ import annotations
@@ -24,7 +24,10 @@ _Noted = dict[str, tuple[int, Retained | None]]
 
 
 class Watches:
-    """The watches of one hub. They are not stored, because a node repeats a subscription that fails."""
+    """Records the retained messages that arrive while new subscriptions fetch the existing ones.
+
+    Watches are not stored, because a node repeats a subscription that fails.
+    """
 
     def __init__(self, rows: Rows) -> None:
         self._rows = rows
@@ -34,18 +37,21 @@ class Watches:
         """The latest messages by their numbers at the central hub, so that sessions share them."""
 
     def begin(self, session: Session, pattern: str) -> None:
-        """Begin a watch, or begin it again. Every node must have its route."""
+        """Begin or restart a watch for a session's pattern. Every node must have the pattern's route."""
         self.by_route.setdefault((session.vhost, pattern), {})[session] = {}
         self._patterns.setdefault(session, {})[pattern] = None
 
     def note(self, routes: Iterable[Route], key: str, position: int, new: Retained | None) -> None:
-        """Take note of a retained message that matches these routes."""
+        """Record a new or deleted retained message in the watches of these routes."""
         for route in routes:
             for noted in self.by_route.get(route, {}).values():
                 noted[key] = position, new
 
     def current(self, session: Session, pattern: str, page: pb.RetainedPage) -> list[Retained]:
-        """Return the messages to send for a page. Raises LEADER_NOT_AVAILABLE if the watch is lost."""
+        """Return a fetched page's messages, corrected by the updates that the watch has recorded.
+
+        Raises LEADER_NOT_AVAILABLE if the watch was lost.
+        """
         if (noted := self.by_route.get((session.vhost, pattern), {}).get(session)) is None:
             raise unavailable("the session's hub has changed during the subscription")
         newer = {key: each for key, (at, each) in noted.items() if not 0 < at <= page.position}
@@ -63,6 +69,7 @@ class Watches:
         return found if page.after else [*found, *filter(None, newer.values())]
 
     def _shared(self, number: int, new: Message) -> Message:
+        """Return this hub's existing row for a fetched message if it has one, or else the new row."""
         known = self._fetched.get(number)
         if known and self._rows.all.get(known.number) is known:
             return known

@@ -27,11 +27,11 @@ from streamlog.model.messaging.envelope import BODY_BYTES_MAX, Envelope
 from streamlog.model.messaging.values import to_text
 
 VISIBLE_MAX: Final = 500
-"""Only this many of a list's oldest elements can be read without popping them."""
+"""How many of a list's oldest elements can be read without popping them."""
 
 
 class Lists:
-    """The lists of one session's virtual host."""
+    """The Redis lists of one session's virtual host."""
 
     def __init__(
         self, session: Definitions, flow: Flow, open_channel: Callable[[Listener], Channel]
@@ -52,7 +52,7 @@ class Lists:
     async def push_in(
         self, bundle: Bundle, name: str, end: End, elements: Sequence[bytes]
     ) -> Callable[[], int]:
-        """Add elements to a commit. After it, the result tells the length that they led to."""
+        """Add a push to a commit. Return a function that gives the list's new length afterwards."""
         queue = await self._prepare(name, end, elements, is_in_use=bundle.has_queue(name))
         records = list(map(Envelope("", name).record, elements))
         bundle.charge(sum(map(len, records)), len(records))
@@ -66,6 +66,7 @@ class Lists:
     async def _prepare(
         self, name: str, end: End, elements: Sequence[bytes], *, is_in_use: bool
     ) -> Queue:
+        """Check a push, wait for flow control, and return the list's queue, creating it if needed."""
         if len(elements) > ELEMENTS_MAX or sum(map(len, elements)) > BODY_BYTES_MAX:
             raise invalid(
                 f"a push can have at most {ELEMENTS_MAX:,} elements and {BODY_BYTES_MAX:,} bytes,"

@@ -54,7 +54,7 @@ class _Inbox:
 
 
 class Pop:
-    """One pop. If it succeeds, it has the `elements` of the list `name`."""
+    """One pop from a Redis list. If it succeeds, `elements` has what it took from the list `name`."""
 
     def __init__(
         self, queues: ListQueues, open_channel: Callable[[Listener], Channel], end: End
@@ -64,7 +64,7 @@ class Pop:
         self.name, self.elements = "", list[bytes]()
 
     def acknowledge(self) -> None:
-        """Remove the elements for good, because they were written to the client."""
+        """Remove the elements from the list permanently, because they were written to the client."""
         self._channel.settle(list(self._channel.unsettled), "acknowledged")
         self._channel.close()
 
@@ -123,7 +123,7 @@ class Pop:
         self._check_end()
 
     async def _consume(self, names: Sequence[str]) -> list[str]:
-        """Join the line of each list, and return the missing ones that the user may not create."""
+        """Add a consumer to each list, and return the missing lists that the user may not create."""
         queues, missing = self._queues, list[str]()
         joined = {each.tag for each in self._channel.consumers}
         for name in dict.fromkeys(names):

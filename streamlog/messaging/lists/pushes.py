@@ -30,7 +30,7 @@ class _Push(NamedTuple):
 
 
 class Pushes:
-    """The pushes that are not stored yet. They are stored even if their session ends."""
+    """One session's pushes that are not stored yet. They are stored even if the session ends."""
 
     def __init__(self, queues: ListQueues, flow: Flow) -> None:
         self._queues, self._flow, self._destinations = queues, flow, queues.core.destinations
@@ -38,7 +38,7 @@ class Pushes:
         self._envelope = Envelope()
 
     def add(self, name: str, end: End, elements: Sequence[bytes]) -> asyncio.Future[int]:
-        """Store elements after all earlier ones of this list, and return the future length."""
+        """Store elements after all earlier ones of this list. The future gives the list's new length."""
         if self._envelope.routing_key != name:
             self._envelope = Envelope("", name)
         records = list(map(self._envelope.record, elements))
@@ -87,7 +87,7 @@ class Pushes:
 
 
 def _answer(pushes: list[_Push], length: int, stored: int, refusals: Refusals) -> None:
-    """Answer each push of a batch, whose first `stored` records have led to this length."""
+    """Complete each push of a batch, given the list's length after its first `stored` records."""
     before, sent = max(0, length - stored), 0
     for push in pushes:
         first, sent = sent, sent + len(push.records)

@@ -34,13 +34,13 @@ def not_a_stack(queue: Queue) -> StreamlogError:
 
 
 class ListQueues:
-    """The queues of one session's virtual host. Its methods raise StreamlogError."""
+    """Finds and creates the queues behind one session's Redis lists. Its methods raise StreamlogError."""
 
     def __init__(self, session: Definitions) -> None:
         self._session, self.core, self.guard = session, session.core, session.guard
 
     def check(self, name: str, verb: str) -> None:
-        """Check a list's name, and the permission to use it in this way."""
+        """Validate a list's name, and check the permission for a verb on it."""
         check_name("key", name)
         self.guard.check(verb, QUEUE, name)
 
@@ -67,7 +67,7 @@ class ListQueues:
         return queue
 
     async def call(self, name: str, **action: Any) -> CarryResponse:
-        """Ask a list's host. The response is empty if the list has no queue."""
+        """Send a request to a list's host. The response is empty if the list has no queue."""
         if queue := self.get(name):
             if queue.session:
                 raise locked(queue)

@@ -1,7 +1,8 @@
 """Carries messages from the node of their publisher to the live subscriptions of all nodes.
 
-A batch crosses once to each node that wants some of it, and the next batch waits for the answers.
-That keeps the order, and slows publishers down to the pace of the nodes, but not of the subscribers.
+A batch is sent once to each node that has subscribers for some of it, and the next batch waits for
+the answers. That keeps the order, and slows publishers down to the pace of the nodes, but not of the
+subscribers.
 
 A group with members on several nodes divides the batch into consecutive parts, one for each node.
 
@@ -40,13 +41,14 @@ TURN_STEPS: Final = 2_000
 NODE_BYTES_MAX: Final = 256 << 20
 """When more than this waits for a node's subscribers, those that are furthest behind are closed."""
 PARTS_MAX: Final = 16
-"""Groups change their node at this many places of a batch at most, because each costs a round trip."""
+"""The most parts into which a queue group's share of a batch is split. Each costs a round trip."""
 CUT_OFF_CHECKS: Final = 3
+"""How many checks in a row must find the node cut off before its subscribers are closed."""
 _FIRST_LINK: Final = 1 << 62
-"""Each batch has a link of its own. The links of queues have lower ids."""
+"""The first link id for batches of live messages. Each batch has its own, above those of queues."""
 
 _Copy = tuple[int, list[LiveRoute]]
-"""The index of a record, and the routes of which one should get it. The last is tried first."""
+"""The index of a record, and the routes of which exactly one should get it. The last is tried first."""
 
 
 def too_slow(why: str) -> StreamlogError:
@@ -55,7 +57,7 @@ def too_slow(why: str) -> StreamlogError:
 
 
 class Relay:
-    """Sends and receives the live messages of one node."""
+    """Sends and receives one node's messages for Redis and NATS subscribers."""
 
     def __init__(
         self,
@@ -72,7 +74,7 @@ class Relay:
         self.recipients: dict[Recipient, None] = {}
         self.waiting_bytes = self._failed_checks = 0
         self._unreachable: set[int] = set()
-        """The nodes that have failed to answer a batch, and are left out until they are heard of."""
+        """The nodes that have failed to answer a batch. They are skipped until they are alive again."""
 
     def check_contact(self) -> None:
         """Close the subscribers if the node stays cut off, because another node may serve them."""
@@ -83,7 +85,7 @@ class Relay:
     # At the publisher's node.
 
     async def spread(self, vhost: str, records: Sequence[bytes]) -> int:
-        """Give records to their subscribers, and return how many copies may have been lost."""
+        """Send records to their subscribers on all nodes, and return how many may have been lost."""
         copies, steps, lost = list[_Copy](), 0, 0
         spare, start = set[int](), self._random.random()
         if self._unreachable:
@@ -191,7 +193,7 @@ class Relay:
 
 
 class LiveOutlet(Outlet[bytes]):
-    """The way from one node to the live subscriptions of a virtual host. It refuses nothing."""
+    """The writer that sends a virtual host's messages to live subscriptions. It refuses nothing."""
 
     def __init__(self, vhost: str, sending: Sending, relay: Relay, counters: Counter[str]) -> None:
         super().__init__(sending)
@@ -204,7 +206,10 @@ class LiveOutlet(Outlet[bytes]):
 
 
 def _ranked(routes: list[LiveRoute], point: float) -> list[LiveRoute]:
-    """Rotate a group's routes, so that the last is the one whose share of 0 to 1 has the point."""
+    """Rotate a group's routes, so that the one that `point` selects comes last.
+
+    `point` is between 0 and 1, and each route has a share in proportion to its subscribers.
+    """
     ends = list(accumulate(each.subscribers for each in routes))
     after = bisect_right(ends, point * ends[-1]) + 1
     return routes[after:] + routes[:after]
@@ -218,7 +223,7 @@ def _batch_of(records: Sequence[bytes], copies: list[_Copy]) -> pb.LiveBatch:
 
 
 def _offer_in_turn(route: Route, message: Message) -> bool:
-    """Give a message to the next member of a group that takes it, and return whether one has."""
+    """Offer a message to a group's members in turn, and return whether one has accepted it."""
     for _ in range(len(members := route.subscriptions)):
         if member := next(iter(members), None):  # An offer can end several subscriptions.
             members.move_to_end(member)

@@ -1,6 +1,6 @@
 """Keeps the live subscriptions of one node, and makes the catalog agree with them.
 
-Equal subscriptions share one *route*, which is one entry of the catalog with their number.
+Identical subscriptions share one *route*, which is one entry of the catalog with their count.
 
 Invariant: a route counts against the node's limit until the catalog has dropped it.
 """
@@ -34,7 +34,7 @@ COMMANDS_AT_ONCE: Final = 200
 
 
 class Recipient(Protocol):
-    """A connection's subscriber, as the rest of the node sees it."""
+    """The interface by which the relay delivers to one connection's live subscriptions."""
 
     user: str
     not_from: str
@@ -47,7 +47,7 @@ class Recipient(Protocol):
 
 @dataclass(slots=True, eq=False)
 class Route:
-    """One of this node's routes. Its subscriptions are in the order of their turns."""
+    """One of this node's live routes, with its subscriptions in round-robin order."""
 
     entry: LiveRoute
     subscriptions: OrderedDict[LiveSubscription, None] = field(default_factory=OrderedDict)
@@ -56,7 +56,7 @@ class Route:
 
 @dataclass(slots=True, eq=False)
 class LiveSubscription:
-    """One subscription. Its `tag` belongs to the adapter."""
+    """One Redis or NATS subscription. The protocol adapter may use `tag` for its own purposes."""
 
     recipient: Recipient
     route: Route
@@ -67,7 +67,7 @@ class LiveSubscription:
 
 
 class Routes:
-    """The routes of one node."""
+    """The live routes of one node, which it keeps announced in the catalog."""
 
     def __init__(self, mirror: Mirror, random: Random, tasks: TaskOwner) -> None:
         self._mirror, self._random, self._tasks = mirror, random, tasks
@@ -78,7 +78,7 @@ class Routes:
         self.unannounced = LiveIndex()
         """The routes of all virtual hosts whose first subscription the catalog may not have yet."""
         self.edits = self.settled = 0
-        """The number of changes so far, and the number of those that every node knows of."""
+        """The number of changes so far, and how many of them every node knows."""
         self.progress = Changes()
         mirror.watchers.append(self._follow)
 
@@ -122,6 +122,7 @@ class Routes:
             self.progress.notify()
 
     async def _announce(self, route: Route) -> None:
+        """Declare a route in the catalog with its number of subscribers, or delete it if it has none."""
         entry = route.entry._replace(subscribers=len(route.subscriptions))
         action = ACTION_DECLARE if entry.subscribers else ACTION_DELETE
         with suppress(StreamlogError):  # The virtual host was deleted, which ends its sessions.

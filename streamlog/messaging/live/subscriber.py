@@ -29,7 +29,7 @@ WAITING_BYTES_MAX: Final = 32 << 20
 
 
 class Subscriber:
-    """One connection's subscriber. It calls `ready` when `take` may have something new.
+    """One connection's Redis or NATS subscriptions. It calls `ready` when `take` may return a message.
 
     Its session ends with QUEUE_FULL if it falls too far behind, and with PERMISSION_DENIED when a
     message arrives that its user may no longer read.
@@ -48,7 +48,7 @@ class Subscriber:
         self.user, self.waiting_bytes, self._edit = session.guard.user, 0, 0
         self.subscriptions: dict[LiveSubscription, None] = {}
         self.not_from = ""
-        """Messages with this `client_id` are left out."""
+        """The `client_id` whose messages are left out, as with NATS's no-echo option."""
         self._inbox: deque[tuple[LiveSubscription, Message]] = deque()
         self._relay.recipients[self] = None
 
@@ -70,7 +70,10 @@ class Subscriber:
         return new
 
     def unsubscribe(self, subscription: LiveSubscription, after: int = 0) -> None:
-        """End a subscription once it has had `after` messages in all. Those can still be taken."""
+        """End a subscription once it has had `after` messages in total.
+
+        Waiting ones can still be taken.
+        """
         subscription.messages_max = after
         if subscription.received >= after and subscription in self.subscriptions:
             del self.subscriptions[subscription]
@@ -107,7 +110,7 @@ class Subscriber:
         return sum([each.subscribers for each in routes]) > left_out
 
     def matching(self, key: str) -> list[LiveSubscription]:
-        """Return this connection's settled subscriptions that match a key."""
+        """Return this connection's announced subscriptions that match a routing key."""
         found: list[LiveSubscription] = []
         for entry in self._core.mirror.topology.live_routes(self._vhost, key):
             if route := self._routes.by_number.get(entry.number):
@@ -116,7 +119,7 @@ class Subscriber:
         return found
 
     async def counts(self, kind: str) -> dict[str, int]:
-        """Return the cluster's number of subscriptions of one kind, by the keys that the user may read."""
+        """Count the cluster's subscriptions of one kind, for each key that the user may read."""
         index, found = (await self._core.current()).live.get(self._vhost), dict[str, int]()
         for number, ((of, key), routes) in enumerate(
             list(index.routes.items()) if index else (), 1
@@ -157,7 +160,7 @@ class Subscriber:
     # The core calls the remaining methods.
 
     def offer(self, subscription: LiveSubscription, message: Message) -> bool:
-        """Add a message if the connection wants it, and return whether it does."""
+        """Queue a message for the connection if it wants it, and return whether it was queued."""
         envelope = message.envelope
         is_own = self.not_from and envelope.properties.get("client_id") == self.not_from
         if is_own or subscription not in self.subscriptions:
@@ -179,7 +182,7 @@ class Subscriber:
         return True
 
     def wake(self) -> None:
-        """Tell the adapter if messages wait, because it may be allowed to take them again."""
+        """Notify the adapter if messages wait, because it may be allowed to take them again."""
         if self._inbox:
             self._ready()
 
@@ -204,7 +207,7 @@ class Subscriber:
 
 
 def _scope(kind: str, key: str) -> tuple[str, str]:
-    """Return the kind and the name of the thing on which a subscription needs a permission."""
+    """Return the kind and the name of the resource on which a subscription needs a permission."""
     if kind == EXACT:
         return KEY, key
     if kind != GLOB:

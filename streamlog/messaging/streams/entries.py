@@ -26,13 +26,13 @@ FIELDS_MAX: Final = 10_000
 """The most fields of one entry."""
 ID_PART_MAX: Final = (1 << 64) - 1
 NO_TIME: Final = 1
-"""The time in all ids of a topic with producers' timestamps. With 0, the first id would be 0-0."""
+"""The time part of all ids in a topic with producers' timestamps. With 0, the first id would be 0-0."""
 
 _decode_pairs = json.JSONDecoder(object_pairs_hook=tuple).decode
 
 
 class EntryId(NamedTuple):
-    """The id of an entry. An id that a client names may also lie between those of entries."""
+    """The id of a Redis stream entry. An id that a client names may also lie between two entries."""
 
     time_ms: int
     offset: int
@@ -41,7 +41,7 @@ class EntryId(NamedTuple):
         return b"%d-%d" % self
 
     def plus(self, steps: int) -> EntryId:
-        """Return a neighbouring id, which may lie outside FIRST_ID to LAST_ID."""
+        """Return the id that is `steps` later or earlier. It may lie outside FIRST_ID to LAST_ID."""
         carry, offset = divmod(self.offset + steps, ID_PART_MAX + 1)
         return EntryId(self.time_ms + carry, offset)
 
@@ -51,11 +51,11 @@ LAST_ID: Final = EntryId(ID_PART_MAX, ID_PART_MAX)
 
 
 class Entry(NamedTuple):
-    """One record of a stream."""
+    """One entry of a Redis stream."""
 
     id: EntryId
     fields: list[bytes]
-    """Names and values in turn."""
+    """The field names and values, alternating."""
 
 
 def record_of(fields: Sequence[bytes]) -> Record:
@@ -88,7 +88,10 @@ def fields_of(record: Record) -> list[bytes]:
 
 
 def _members(value: bytes, form: bytes) -> list[bytes]:
-    """Return no fields if the header is wrong, because any producer can write it."""
+    """Decode the fields in a record's JSON value. Return none if the header or the value is invalid.
+
+    Any producer can write that header.
+    """
     with suppress(ValueError, TypeError, RecursionError):
         pairs = _decode_pairs(value.decode())
         if isinstance(pairs, tuple) and len(pairs) <= FIELDS_MAX:

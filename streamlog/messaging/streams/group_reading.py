@@ -23,11 +23,11 @@ from streamlog.queues.stream_groups.pages import PAGE_ENTRIES, id_from, stored_i
 from streamlog.queues.v1 import stream_groups_pb2 as pb
 
 GROUP_REPLY_BYTES: Final = 8 << 20
-"""A command takes no further entries once its reply has this size, as `reading` counts it."""
+"""The size of a reply, as `reading` counts it, at which a command takes no further entries."""
 
 
 class Claim(NamedTuple):
-    """The options of a claim, which `pb.GroupRequest` describes."""
+    """The options of XCLAIM and XAUTOCLAIM. `pb.GroupRequest` describes the fields."""
 
     idle_ms_min: int
     ids_only: bool = False
@@ -36,7 +36,9 @@ class Claim(NamedTuple):
 
 
 class GroupReading:
-    """The reads of one command. An entry has no fields if its record is deleted or not wanted.
+    """Reads from consumer groups for one Redis command.
+
+    An entry has no fields if its record is deleted or not wanted.
 
     `hold` reserves memory for the reply, and may raise StreamlogError.
     """
@@ -48,7 +50,7 @@ class GroupReading:
         self.held_bytes = self._size_bytes = 0
         self._taken: list[tuple[Group, pb.GroupRequest]] = []
         self.deleted: list[EntryId] = []
-        """The entries that claims have removed from the pending ones."""
+        """The ids of pending entries that a claim has removed, because their records were deleted."""
 
     @property
     def _has_room(self) -> bool:
@@ -83,7 +85,7 @@ class GroupReading:
         return await self._scan(group, pb.GROUP_VERB_CLAIM, first, count, **claim._asdict())
 
     async def claim(self, group: Group, ids: list[EntryId], claim: Claim) -> list[Entry]:
-        """Claim those of these entries that are pending and idle."""
+        """Claim the given entries, if they are pending and have been idle for long enough."""
         found, at = list[Entry](), 0
         while at < len(ids) and self._has_room:
             request = self._request(group, pb.GROUP_VERB_CLAIM, PAGE_ENTRIES, **claim._asdict())
@@ -127,7 +129,7 @@ class GroupReading:
         return page
 
     async def until_changed(self, groups: Sequence[Group]) -> list[Group]:
-        """Wait until some of the groups may have new entries or an error, and return those."""
+        """Wait until some of the groups may have new entries or an error, and return those groups."""
         return await first_done(self._core.tasks, _watch, groups)
 
     def give_back(self) -> asyncio.Task[None] | None:

@@ -31,7 +31,7 @@ from streamlog.queues.v1.owner_pb2 import Owner
 NAME_BYTES_MAX: Final = 255
 """The longest name of a group or a consumer."""
 _READABLE_CHARACTERS: Final = 168
-"""A longer name of a queue is cut here, and a hash fills it up to the limit of 200."""
+"""The length at which a group's queue name is cut off. A hash then fills it up to the limit of 200."""
 _LOOKING: Final = (pb.GROUP_VERB_DESCRIBE, pb.GROUP_VERB_LIST_PENDING)
 _AUDITED: Final = {
     pb.GROUP_VERB_CREATE: "CreateQueue",
@@ -42,7 +42,7 @@ _AUDITED: Final = {
 
 
 class NoGroup(Exception):
-    """A group does not exist."""
+    """A Redis consumer group, or its stream, does not exist."""
 
     def __init__(self, key: bytes, name: bytes, *, has_stream: bool) -> None:
         super().__init__(key, name)
@@ -59,7 +59,7 @@ class PendingEntry(NamedTuple):
 
 
 def queue_of(topic: str, group: bytes) -> str:
-    """Return the name of a group's queue. Its last dot ends the topic, unless it is cut."""
+    """Return the name of a group's queue. Unless it is cut off, its last dot ends the topic's name."""
     doubled = group.replace(b"_", b"__")
     escaped = re.sub(rb"[^\w-]", lambda found: b"_%02x" % found[0][0], doubled)
     if len(name := f"{topic}.{escaped.decode()}") <= _READABLE_CHARACTERS:
@@ -68,7 +68,7 @@ def queue_of(topic: str, group: bytes) -> str:
 
 
 async def groups_of(core: Core, guard: Guard, stream: Stream) -> list[pb.GroupStatus]:
-    """Describe those of a stream's groups that the user may describe."""
+    """Describe a stream's consumer groups, leaving out any that the user may not describe."""
     topic, prefix = stream.topic, f"{stream.topic.name}."[:_READABLE_CHARACTERS]
     found = await stream.retrying(lambda: core.stream_groups.groups_of(topic.topic_id, prefix))
     named = ((queue_of(topic.name, each.group.name), each) for each in found)
@@ -76,7 +76,7 @@ async def groups_of(core: Core, guard: Guard, stream: Stream) -> list[pb.GroupSt
 
 
 class Group:
-    """A consumer group, which need not exist. An instance serves one command."""
+    """A handle on a Redis consumer group, which need not exist. An instance serves one command."""
 
     def __init__(self, core: Core, streams: Streams, guard: Guard, key: bytes, name: bytes) -> None:
         _check_name("group", name)
@@ -116,13 +116,12 @@ class Group:
     async def destroy(self) -> None:
         """Delete the group."""
         self.check(pb.GROUP_VERB_DESTROY)
-        await self.call(
-            self.request(pb.GROUP_VERB_LIST_PENDING)
-        )  # A repeated deletion cannot tell.
+        # Check first that the group exists, because a repeated deletion cannot find that out.
+        await self.call(self.request(pb.GROUP_VERB_LIST_PENDING))
         await self._change(self.request(pb.GROUP_VERB_DESTROY))
 
     async def add_consumer(self, name: bytes) -> int:
-        """Return 1 if the consumer is new, and otherwise 0."""
+        """Add a consumer, and return 1 if it is new, or else 0."""
         return (await self.call(self.request(pb.GROUP_VERB_ADD_HOLDER, holder=name))).count
 
     async def delete_consumer(self, name: bytes) -> int:
@@ -134,7 +133,7 @@ class Group:
         return total
 
     async def acknowledge(self, ids: list[EntryId]) -> int:
-        """Finish with entries, and return how many of them were pending."""
+        """Acknowledge entries, and return how many of them were pending."""
         count = 0
         for at in range(0, len(ids), PAGE_ENTRIES):
             page = map(stored_id, ids[at : at + PAGE_ENTRIES])
@@ -142,7 +141,7 @@ class Group:
         return count
 
     async def acknowledge_in(self, bundle: Bundle, ids: list[EntryId]) -> Callable[[], int]:
-        """Add acknowledgements to a commit. After it, the result tells how many were pending."""
+        """Add acknowledgements to a commit. Return a function that later gives how many were pending."""
         self.check(pb.GROUP_VERB_ACKNOWLEDGE)
         if await self._streams.find(self.key, "look at") is None:
             raise NoGroup(self.key, self._name, has_stream=False)
@@ -236,7 +235,7 @@ class Group:
 
 
 async def _add_position(stream: Stream, request: pb.GroupRequest) -> None:
-    """Add the offset that follows the request's id, which is by default that of the last entry."""
+    """Set the request's offset to the one after its id. The default id is that of the last entry."""
     bounds = await stream.bounds()
     if request.HasField("first"):
         request.offset = await stream.offset_from(EntryId(*id_from(request.first)).plus(1), bounds)

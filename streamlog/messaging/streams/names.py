@@ -27,7 +27,7 @@ _ESCAPES: Final = {
 
 
 def topic_of(vhost: str, key: bytes) -> str:
-    """Return the name of a stream's topic. For a long key, it is too long for a topic to have."""
+    """Return the name of a stream's topic. For a very long key, the result is too long to be valid."""
     text = key[: TOPIC_NAME_CHARACTERS_MAX + 1].decode("latin-1")
     if vhost == DEFAULT_VHOST and _PLAIN.fullmatch(text) and not text.startswith(_RESERVED):
         return text

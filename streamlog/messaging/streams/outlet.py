@@ -24,13 +24,13 @@ Added = EntryId | StreamlogError
 
 @dataclass(slots=True)
 class Addition:
-    """An entry that waits to be stored."""
+    """An entry that XADD has accepted, and that waits to be stored."""
 
     record: Record
     size_bytes: int
     trim: Trim | None
     create: Callable[[], Awaitable[object]] | None
-    """Creates the stream again if it has been deleted meanwhile."""
+    """A function that creates the stream again if it has been deleted meanwhile."""
     done: Callable[[Added], None]
 
     def __len__(self) -> int:
@@ -38,7 +38,10 @@ class Addition:
 
 
 class StreamOutlet(Outlet[Addition]):
-    """Its epochs must not be those of a `TopicOutlet`, whose batches would fence these."""
+    """The writer for one Redis stream.
+
+    It must not share its epochs with a `TopicOutlet`, whose batches would fence its own.
+    """
 
     def __init__(self, stream: Stream, sending: Sending, epochs: Epochs, clock: Clock) -> None:
         super().__init__(sending)
@@ -76,7 +79,7 @@ def stamped(batch: Sequence[Addition], clock: Clock) -> list[Record]:
 
 
 async def finish(stream: Stream, batch: Sequence[Addition], stored: AppendResponse) -> list[Added]:
-    """Carry out the trims of a batch that counts, and return the result for each of its entries."""
+    """Apply the trims of a committed batch, and return the id or the error for each of its entries."""
     time_ms, base = stream.id_of(stored.base_offset, stored.timestamp_ms)
     ids = [EntryId(time_ms, base + index) for index in range(len(batch))]
     try:
@@ -107,7 +110,7 @@ async def _after_deletion(batch: list[Addition], error: StreamlogError) -> list[
 
 
 def _due_trims(batch: Sequence[Addition], stored: AppendResponse) -> dict[Trim, int]:
-    """Return the trims that may remove something, each with the end of the last entry that asks."""
+    """Return the trims that may remove something, each with the end of the last entry that has it."""
     ends = {each.trim: end for end, each in enumerate(batch, stored.base_offset + 1) if each.trim}
     return {trim: end for trim, end in ends.items() if trim.may_remove(Bounds(stored.start, end))}
 

@@ -14,7 +14,7 @@ from streamlog.transactions.v1.transactions_pb2 import Writer
 
 
 class StreamPart(Part):
-    """The entries for one stream. Their callbacks are called only if the commit succeeds."""
+    """The entries that one commit adds to one stream. Their callbacks run only if the commit succeeds."""
 
     def __init__(self, core: Core, stream: Stream) -> None:
         self._core, self._stream, self.additions = core, stream, list[Addition]()

@@ -21,14 +21,14 @@ from streamlog.model.errors import Reason, StreamlogError
 from streamlog.v1.record_pb2 import Record
 
 REPLY_BYTES_MAX: Final = 32 << 20
-"""The limit of a reply with more than one entry."""
+"""The size limit of a reply that has more than one entry."""
 ITEM_BYTES: Final = 100
 """Each id, name and value counts as this much more than its length."""
 HOLD_STEP_BYTES: Final = 256 << 10
 STREAMS_MAX: Final = 1_000
 """The most streams that one command reads."""
 LATE_MS: Final = 20
-"""If a stream's end is known only after this time, as in an election, "end" is found by the clock."""
+"""If finding a stream's end takes longer than this, as in an election, `$` is resolved by the clock."""
 
 
 @dataclass(slots=True)
@@ -39,11 +39,14 @@ class Cursor:
     after: EntryId | Literal["end", "last"]
     stream: Stream | None = None
     searched: int = 0
-    """The offset below which `stream` has nothing more for the reader."""
+    """The offset below which `stream` has no more entries for the reader."""
 
 
 class Reading:
-    """The reads of one command. `hold` reserves memory for them, and may raise StreamlogError."""
+    """Reads stream entries for one Redis command.
+
+    `hold` reserves memory for the reply, and may raise StreamlogError.
+    """
 
     def __init__(
         self, core: Core, streams: Streams, guard: Guard, hold: Callable[[int], None]
@@ -113,7 +116,7 @@ class Reading:
         return found
 
     async def until_changed(self, cursors: Sequence[Cursor]) -> list[Cursor]:
-        """Wait until some of the cursors may have entries, and return those."""
+        """Wait until some of the cursors may have new entries, and return those cursors."""
         return await first_done(self._core.tasks, self._watch, cursors)
 
     async def _watch(self, cursor: Cursor) -> None:

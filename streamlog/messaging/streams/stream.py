@@ -45,7 +45,7 @@ class Bounds(NamedTuple):
 
 
 class Trim(NamedTuple):
-    """A request to remove a stream's oldest entries."""
+    """A request to remove a stream's oldest entries, as with MAXLEN or MINID."""
 
     keep: int | EntryId
     """The number of entries to keep, or the lowest id to keep."""
@@ -60,7 +60,7 @@ class Trim(NamedTuple):
 
 
 class Stream:
-    """The only partition of a topic. An instance has no state, and serves one command."""
+    """A topic with one partition, seen as a Redis stream. An instance is stateless."""
 
     def __init__(self, topic: Topic, access: TopicAccess) -> None:
         self.topic, self.partition, self._access = topic, (topic.topic_id, 0), access
@@ -83,12 +83,12 @@ class Stream:
         return await retrying(unless_deleted, timeout_s)
 
     def latest(self) -> Stream:
-        """Return the stream that has this one's name now, or else this one."""
+        """Return the stream that now has this stream's name, which may have been recreated."""
         topic = self._access.view.topic(self.topic.name)
         return Stream(topic, self._access) if topic else self
 
     async def append(self, request: AppendRequest) -> AppendResponse:
-        """Store a batch once, however long that takes."""
+        """Store a batch exactly once, and retry for as long as that takes."""
         attempt = partial(self._access.place, self.partition)
         return await self.retrying(lambda: attempt(deepcopy(request)), None)
 
@@ -100,7 +100,7 @@ class Stream:
         return Bounds(read.start, max(read.start, end), has_gaps)
 
     async def offset_from(self, lowest: EntryId, bounds: Bounds) -> int:
-        """Return the offset within the bounds from which the entries have this id or higher ones."""
+        """Return the first offset within the bounds whose entry has this id or a higher one."""
         time_ms, offset = lowest
         if time_ms < NO_TIME or bounds.start == bounds.end:
             return bounds.start
@@ -112,7 +112,7 @@ class Stream:
         return max(bounds.start, min(offset, bounds.end))
 
     async def _is_beside_entry(self, at: EntryId, bounds: Bounds) -> bool:
-        """Return whether this id or the one before it is an entry's, which saves a search by time."""
+        """Return whether an entry has this id or the one before it, which saves a search by time."""
         near = Bounds(max(at.offset - 1, bounds.start), min(at.offset + 1, bounds.end))
         return await self.scan(near, lambda found, _: found.time_ms == at.time_ms) is not None
 

@@ -35,7 +35,7 @@ from streamlog.partitions.keys import missing_key
 from streamlog.v1.record_pb2 import Record
 
 AUDITED_MAX: Final = 1_000
-"""The most streams for which a session remembers that the audit log has its trimming additions."""
+"""The most streams for which a session remembers that it has audited an XADD with a trim."""
 
 
 class Streams:
@@ -64,7 +64,7 @@ class Streams:
             self._guard.check(verb, TOPIC, name, "" if name == text else f"the stream {text!r}")
 
     async def exists_now(self, key: bytes) -> bool:
-        """Do what `exists` does, but with the controllers' latest metadata."""
+        """Return whether the key's topic exists according to the controllers' latest metadata."""
         await retrying(self._core.cluster.operations.current_metadata)
         return self.exists(key)
 
@@ -115,7 +115,7 @@ class Streams:
             return False
         delete = partial(self._core.cluster.delete_topic, topic.name, topic_id=topic.topic_id)
         await self._change("DeleteTopic", topic.name, delete, Reason.UNKNOWN_TOPIC)
-        # A node that had not heard of it would add the next entries to the deleted topic.
+        # A node that did not know of the deletion would add the next entries to the deleted topic.
         await self._core.cluster.await_metadata(self._core.view.metadata_offset)
         return True
 
@@ -202,7 +202,7 @@ class Streams:
         return added
 
     def _audit_trimming(self, topic: Topic) -> None:
-        """Audit only a session's first trimming addition, because programs ask for it every time."""
+        """Audit only a session's first XADD with a trim, because programs send the trim every time."""
         if topic.topic_id not in self._audited:
             if len(self._audited) >= AUDITED_MAX:
                 self._audited.clear()

@@ -3,6 +3,6 @@
 A client's transaction waits in its node's memory. The log's transaction begins only at its commit.
 
 - `bundle` routes the messages and the acknowledgements of one commit, and chooses how to store them.
-- `parts` has each destination's share of a commit.
+- `parts` stores each destination's share of a commit.
 - `producers` keeps the node's transactional ids, and repeats a transaction that was interrupted.
 """

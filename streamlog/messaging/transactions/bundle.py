@@ -40,15 +40,18 @@ from streamlog.partitions.per_partition import WIDTH_MAX
 from streamlog.transactions.v1.transactions_pb2 import Writer
 
 HUB_BYTES_MAX: Final = 32 << 20
-"""Each message that passes the hub counts once for each of its destinations, with ROW_BYTES more."""
+"""The size limit of a commit's messages that go through the hubs.
+
+Each message counts once for each of its destinations, with ROW_BYTES of overhead.
+"""
 PART_BYTES: Final = 16 << 10
-"""Each part counts as this much memory, besides its messages."""
+"""The memory that is charged for each part of a commit, in addition to its messages."""
 
 PartT = TypeVar("PartT", bound=Part)
 
 
 class Bundle:
-    """One commit of a session. Its methods raise StreamlogError."""
+    """Collects the messages and acknowledgements of one client transaction. Raises StreamlogError."""
 
     def __init__(self, session: Definitions) -> None:
         self._session, self._core, self._user = session, session.core, session.guard.user
@@ -56,7 +59,7 @@ class Bundle:
         """Whether the cluster can make acknowledgements and streams part of a commit."""
         self._parts: dict[tuple[object, ...], Part] = {}
         self._others: dict[Binding, list[bytes]] = {}
-        """The messages for the destinations that are no parts by themselves."""
+        """The messages for the destinations that cannot join a transaction by themselves."""
         self._size_bytes, self._count = PART_BYTES, 0
 
     def part(self, create: Callable[[], PartT], *key: object) -> PartT:
@@ -105,7 +108,9 @@ class Bundle:
         return self._others.setdefault(to, [])
 
     def acknowledge(self, channel: Channel, numbers: Iterable[int]) -> bool:
-        """Add deliveries, and return whether the commit covers them all. Settle them after it.
+        """Add acknowledgements of deliveries, and return whether the commit covers all of them.
+
+        The caller settles the deliveries after the commit.
 
         A transient queue has no log, so its acknowledgements only follow the commit.
         """
@@ -118,10 +123,13 @@ class Bundle:
         return is_covered
 
     async def store(self, *, may_split: bool = False) -> None:
-        """Return once the commit has taken effect. A cancellation does not stop that.
+        """Commit everything, and return once it has taken effect.
 
-        Nothing counts after an error, unless it is `PartlyStored`. With `may_split`, a commit that the
-        hub cannot take is stored piece by piece instead of being refused.
+        A cancellation does not stop the commit.
+
+        After an error, nothing has taken effect, unless the error is `PartlyStored`. With
+        `may_split`, a commit that the hub cannot take is stored piece by piece instead of being
+        refused.
         """
         destinations, failures = self._core.destinations, list[StreamlogError]()
         later = self._add_others(may_split=may_split)
@@ -145,7 +153,10 @@ class Bundle:
             raise failures.pop()
 
     def _add_others(self, *, may_split: bool) -> list[Binding]:
-        """Give the other destinations to the hubs, and return those that get their messages directly."""
+        """Add hub parts for the messages in `_others`.
+
+        Return the destinations to write directly instead.
+        """
         others = self._others
         if self._is_one_batch():
             return list(others)
@@ -162,7 +173,7 @@ class Bundle:
         return []
 
     def _is_one_batch(self) -> bool:
-        """Return whether the whole commit is one batch for a destination that is no part."""
+        """Return whether the whole commit is a single batch for one destination in `_others`."""
         if self._parts or len(self._others) != 1:
             return False
         ((to, records),) = self._others.items()
@@ -190,7 +201,7 @@ class Bundle:
 
 
 async def _store_all(parts: Sequence[Part], writer: Writer) -> bool:
-    """Add parts to a transaction, and return whether any has joined it. None begins after a failure."""
+    """Store parts in a transaction, and return whether any has joined it. None starts after a failure."""
     remaining, joined, failures = iter(parts), list[bool](), list[StreamlogError]()
 
     async def work() -> None:
@@ -207,13 +218,14 @@ async def _store_all(parts: Sequence[Part], writer: Writer) -> bool:
 
 
 def _routed(others: dict[Binding, list[bytes]]) -> pb.Commit:
-    """Describe the messages for the hub. One that has several destinations is sent once."""
+    """Build the Commit for a hub. A message that has several destinations is included once."""
     commit, seen = pb.Commit(), dict[int, int]()
     for place, (to, records) in enumerate(others.items()):
         commit.destinations.append(to.destination_label)
         last = -1
         for record in records:
-            if (index := seen.get(id(record), -1)) <= last:  # It must follow the previous one.
+            if (index := seen.get(id(record), -1)) <= last:
+                # Each destination's messages must stay in order.
                 index = seen[id(record)] = len(commit.messages)
                 commit.messages.add(record=record)
             commit.messages[last := index].destinations.append(place)

@@ -24,22 +24,25 @@ from streamlog.transactions.v1.transactions_pb2 import AcknowledgeRequest, Write
 
 
 class PartlyStored(StreamlogError):
-    """A destination has refused messages of a commit whose other parts count."""
+    """A destination has refused its messages, but the other parts of the commit have taken effect."""
 
     def __init__(self, refusal: StreamlogError) -> None:
         super().__init__(refusal.reason, f"{refusal.message}; the rest of the transaction counts")
 
 
 class Part(ABC):
-    """A part is the share of a commit that concerns one destination."""
+    """The share of a commit that concerns one destination."""
 
     may_refuse = False
-    """Whether refusals are to be expected. Such parts come first, so that the others leave no trace."""
+    """Whether refusals are to be expected from the destination.
+
+    Such parts are stored first, so that a refusal leaves no trace at the other destinations.
+    """
 
     @property
     @abstractmethod
     def is_one_step(self) -> bool:
-        """Whether `store_alone` does all or nothing."""
+        """Whether `store_alone` stores either all of the part or nothing."""
 
     @abstractmethod
     async def store_alone(self) -> None:
@@ -50,7 +53,7 @@ class Part(ABC):
         """Add the part to a transaction. Return False if its destination no longer exists."""
 
     async def finish(self) -> None:  # noqa: B027
-        """Do what follows the commit of the transaction."""
+        """Do the work that follows the commit of the transaction."""
 
 
 class QueuePart(Part):
@@ -60,7 +63,7 @@ class QueuePart(Part):
         self._destinations, self._queue, self.records = core.destinations, queue, list[bytes]()
         self.may_refuse = queue_options(queue.arguments).overflow != "drop-head"
         self.create: Callable[[], Awaitable[Queue]] | None = None
-        """It creates the queue of a list again, which may have ended because it was empty."""
+        """A function that recreates a Redis list's queue, which may have been deleted while empty."""
         self.length = 0
         """The number of the queue's ready messages after the commit."""
 
@@ -98,7 +101,7 @@ class QueuePart(Part):
     async def _create_again(self, refusal: StreamlogError) -> None:
         if refusal.reason is not Reason.UNKNOWN_QUEUE or self.create is None:
             raise refusal
-        await asyncio.sleep(0.01)  # This node may not have heard of the deletion yet.
+        await asyncio.sleep(0.01)  # This node may not know of the deletion yet.
         self._queue = await retrying(self.create, None)
 
 
@@ -134,7 +137,7 @@ class AcknowledgedPart(Part):
         self._entries: set[tuple[int, int]] = set()
 
     def is_new(self, entry: tuple[int, int]) -> bool:
-        """Return whether this is the first time that the commit names a stream's entry."""
+        """Remember a stream entry, and return whether the commit had not named it before."""
         count = len(self._entries)
         self._entries.add(entry)
         return len(self._entries) > count

@@ -1,7 +1,7 @@
 """Keeps a node's transactional producers, each of which runs one transaction at a time.
 
-Invariant: a transaction is repeated only after its coordinator has refused to commit it, or without
-having been asked to.
+Invariant: a transaction is repeated only after its coordinator has refused to commit it, or if the
+coordinator was never asked to commit it.
 """
 
 from __future__ import annotations
@@ -21,9 +21,9 @@ from streamlog.transactions.v1.transactions_pb2 import Writer
 PRODUCERS_MAX: Final = 128
 """The most transactions that a node commits at a time. Further ones wait."""
 TIMEOUT_MS: Final = 10_000
-"""For this long, a node that dies during a small commit holds up the queues that it has written to."""
+"""The timeout of a small commit. A node that dies blocks the queues it has written to for this long."""
 BYTES_PER_TIMEOUT: Final = 8 << 20
-"""A larger commit gets more time, and so does one that has been interrupted."""
+"""A commit gets another TIMEOUT_MS for each time this many bytes. An interrupted one also gets more."""
 INTERRUPTED: Final = (
     Reason.TRANSACTION_TIMED_OUT,
     Reason.INVALID_TRANSACTION_STATE,
@@ -65,7 +65,10 @@ class Producers:
     async def _attempt(
         self, producer: _Producer, write: Callable[[Writer], Awaitable[bool]], timeout_ms: int
     ) -> bool:
-        """Return False if the transaction was interrupted, so that nothing of it counts."""
+        """Try a transaction once.
+
+        Return False if it was interrupted, so that none of it has taken effect.
+        """
         if (writer := producer.writer) is None or producer.timeout_ms != timeout_ms:
             writer = await self._renew(producer, timeout_ms)
         producer.writer = None
@@ -82,7 +85,7 @@ class Producers:
         return True
 
     async def _renew(self, producer: _Producer, timeout_ms: int) -> Writer:
-        """Get a new instance, which aborts the open transaction and fences its late requests."""
+        """Give a producer a new epoch, which aborts its open transaction and fences its late requests."""
         writer = await retrying(partial(self._transactions.begin, producer.name, timeout_ms), None)
         producer.writer, producer.timeout_ms = writer, timeout_ms
         return writer

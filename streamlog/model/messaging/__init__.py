@@ -3,5 +3,5 @@
 - `values` has the typed values of headers, and `envelope` stores a message's metadata in a record.
 - `entries` has virtual hosts, exchanges, queues and bindings, and `names` their naming rules.
 - `arguments` validates the arguments of declarations.
-- `deaths` records in a dead letter why it died.
+- `deaths` adds the headers that say why a message was dead-lettered.
 """

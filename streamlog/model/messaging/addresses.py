@@ -34,11 +34,12 @@ _FORM: Final = re.compile(
 
 
 class Address(NamedTuple):
-    """An exchange and a key. With the default exchange, the key is a queue's name."""
+    """A parsed destination: an exchange and a key. With the default exchange, the key names a queue."""
 
     exchange: str
     key: str
     creates_queue: bool = False
+    """Whether the queue is created on first use if it does not exist."""
 
     @property
     def is_for_replies(self) -> bool:
@@ -58,7 +59,7 @@ class Address(NamedTuple):
 
 
 def parse_address(text: str, *, is_topic: bool = False) -> Address:
-    """Return the meaning of a destination. Raises INVALID_REQUEST."""
+    """Parse a STOMP or AMQP 1.0 destination. Raises INVALID_REQUEST."""
     if (found := _FORM.fullmatch(text)) is None:
         raise StreamlogError(
             Reason.INVALID_REQUEST,

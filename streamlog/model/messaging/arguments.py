@@ -51,7 +51,7 @@ ARGUMENT_VERSIONS: Final = {
     **dict.fromkeys(ENTITY_ARGUMENTS, STREAMS),
     **dict.fromkeys(_RETRY_ARGUMENTS, DELAYED_RETRIES),
 }
-"""The cluster version that a new queue needs for each of those arguments."""
+"""The cluster version that a new queue needs for each Service Bus or retry argument."""
 _QUEUE_ARGUMENTS: Final[Mapping[str, _Allowed]] = {
     "x-queue-type": ("classic", "quorum"),
     "x-message-ttl": range(TTL_MS_MAX + 1),
@@ -72,7 +72,7 @@ _QUEUE_ARGUMENTS: Final[Mapping[str, _Allowed]] = {
 
 
 class QueueOptions(NamedTuple):
-    """The meaning of a queue's arguments. None stands for no limit, or for no dead-lettering."""
+    """A queue's parsed `x-` arguments. None stands for no limit, or for no dead-lettering."""
 
     type: str = "classic"
     message_ttl_ms: int | None = None
@@ -93,7 +93,7 @@ class QueueOptions(NamedTuple):
     dead_letter_expired: bool = True
     """Whether expired messages go to the dead-letter exchange. Otherwise they are dropped."""
     retry_type: str | None = None
-    """Which returned messages are delayed. With any value, only failures count as deliveries."""
+    """Which returned messages are delayed. If it is set, only failures count as deliveries."""
     retry_min_ms: int = 0
     retry_max_ms: int = DURATION_MS_MAX
 
@@ -104,12 +104,12 @@ class QueueOptions(NamedTuple):
         return min(self.retry_min_ms * max(1, failures), self.retry_max_ms, DURATION_MS_MAX)
 
     def by_argument(self) -> dict[str, object]:
-        """Return the values by the names of their arguments."""
+        """Return the options as a dict whose keys are the names of the `x-` arguments."""
         return dict(zip(_QUEUE_ARGUMENTS, self, strict=True))
 
 
 class ExchangeOptions(NamedTuple):
-    """The meaning of an exchange's type and arguments."""
+    """An exchange's parsed type and arguments."""
 
     matching_type: str
     """The type by which messages are matched. For a delayed exchange, this is `x-delayed-type`."""
@@ -117,7 +117,7 @@ class ExchangeOptions(NamedTuple):
 
 
 class ConsumerArguments(NamedTuple):
-    """The meaning of a consumer's arguments."""
+    """A consumer's parsed `x-` arguments."""
 
     priority: int
     timeout_ms: int | None
@@ -125,7 +125,7 @@ class ConsumerArguments(NamedTuple):
 
 
 def arguments_text(arguments: Table | None) -> str:
-    """Return arguments in the form that the catalog stores."""
+    """Serialize arguments as the canonical JSON that the catalog stores."""
     text = json.dumps(plain(arguments or {}), sort_keys=True, separators=(",", ":"))
     if len(text) > ARGUMENTS_BYTES_MAX:
         why = f"the arguments have {len(text):,} bytes, and the limit is {ARGUMENTS_BYTES_MAX:,}"
@@ -154,7 +154,7 @@ def _depth(value: object) -> int:
 
 @lru_cache(maxsize=256)
 def queue_options(arguments: str) -> QueueOptions:
-    """Return the meaning of a queue's arguments. Invalid ones that were stored unchecked have none."""
+    """Parse a queue's serialized arguments. Invalid ones that an older release stored are ignored."""
     given = json.loads(arguments)
     for name, allowed in (*ENTITY_ARGUMENTS.items(), *_RETRY_ARGUMENTS.items()):
         try:
@@ -172,7 +172,7 @@ def queue_options(arguments: str) -> QueueOptions:
 
 
 def check_new_queue(arguments: str, *, is_transient: bool) -> None:
-    """Apply the rules that older queues may break."""
+    """Validate a new queue's arguments against the rules that existing queues are exempt from."""
     given, options = json.loads(arguments), queue_options(arguments)
     for name in ARGUMENT_VERSIONS:
         argument(given, name, _QUEUE_ARGUMENTS[name])
@@ -193,7 +193,7 @@ def check_new_queue(arguments: str, *, is_transient: bool) -> None:
 
 
 def consumer_options(given: Table) -> ConsumerArguments:
-    """Return a consumer's priority, and its own timeout in milliseconds if it has one."""
+    """Parse a consumer's priority and its own acknowledgement timeout. Raises INVALID_REQUEST."""
     for name in filter(given.__contains__, _STREAM_READING):
         raise _invalid(name, "it applies only to streams, and a queue delivers all its messages")
     priority = argument(given, "x-priority", range(-(1 << 63), 1 << 63), 0)
@@ -224,7 +224,7 @@ def exchange_options(type_: str, arguments: str) -> ExchangeOptions:
 
 
 def header_conditions(arguments: str) -> tuple[bool, dict[str, Any]]:
-    """Return whether a binding of a headers exchange needs all its headers, and those headers."""
+    """Parse a headers binding. Return whether all its headers must match, and those headers."""
     given = json.loads(arguments)
     match = argument(given, "x-match", ("all", "any", "all-with-x", "any-with-x"), "all")
     given.pop("x-match", None)
@@ -233,7 +233,10 @@ def header_conditions(arguments: str) -> tuple[bool, dict[str, Any]]:
 
 
 def argument(given: Mapping[str, Any], name: str, allowed: _Allowed, default: object = None) -> Any:
-    """Return an argument that is in a range, among some texts or of a type, or else the default."""
+    """Return an argument's value, or the default if it is absent. Raises INVALID_REQUEST.
+
+    `allowed` is a range of integers, a tuple of permitted strings, or a type.
+    """
     if name not in given:
         return default
     value = plain(given[name])

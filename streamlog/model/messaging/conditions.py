@@ -1,4 +1,4 @@
-"""Compiles the arguments with which a binding of any exchange takes only some messages."""
+"""Compiles the selector and filter arguments of a binding, which work with any type of exchange."""
 
 from __future__ import annotations
 
@@ -15,13 +15,19 @@ from streamlog.model.messaging.values import INTEGER_RANGES
 
 SQL_FILTER: Final = "x-streamlog-sql-filter"
 CORRELATION_FILTER: Final = "x-streamlog-correlation-filter"
-"""This has values for some SYSTEM_PROPERTIES, and for application properties under "Properties"."""
+"""The binding argument that holds a correlation filter of Service Bus.
+
+It has values for some SYSTEM_PROPERTIES, and for application properties under "Properties".
+"""
 
 Condition = Callable[[Envelope], bool]
 
 
 def binding_condition(arguments: str) -> Condition | None:
-    """Return what a binding asks of a message besides its key, if anything. Raises INVALID_REQUEST."""
+    """Compile a binding's selectors and filters into one predicate. Raises INVALID_REQUEST.
+
+    Return None if the binding has neither.
+    """
     if "x-streamlog-" not in arguments:
         return None
     given, tests = json.loads(arguments), list[Condition]()

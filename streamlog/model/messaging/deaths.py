@@ -18,17 +18,17 @@ DELIVERY_LIMIT: Final = "delivery_limit"
 DEATHS_MAX: Final = 100
 """The most pairs of a queue and a reason that `x-death` lists."""
 GIVEN_HEADER: Final = "x-death-given"
-"""It lists the names of the headers that a consumer added when it rejected the message."""
+"""The header that lists the names of the headers that a consumer added when it rejected a message."""
 
 
 def has_own_dead_letters(queue: str, options: QueueOptions) -> bool:
-    """Return whether a queue sends its dead letters to the queue that is named after it."""
+    """Return whether a queue dead-letters to `QUEUE/$deadletterqueue`, as in Service Bus."""
     to = options.dead_letter_exchange, options.dead_letter_routing_key
     return to == ("", dead_letter_queue(queue))
 
 
 def with_given_headers(message: Envelope, given: Table) -> Envelope:
-    """Add the headers with which a consumer rejects a message."""
+    """Return a copy of the envelope with the headers that a consumer added when it rejected it."""
     return replace(message, headers={**(message.headers or {}), **given, GIVEN_HEADER: list(given)})
 
 
@@ -45,8 +45,8 @@ def dead_letter(
 ) -> tuple[Envelope, list[str]]:
     """Return the dead letter's envelope, and the queues that must not get it.
 
-    Those are the queues in which it has died since a consumer last rejected it. It would otherwise
-    go round them forever.
+    These are the queues that have dead-lettered the message since a consumer last rejected it.
+    Leaving them out prevents an endless cycle.
     """
     headers, properties = dict(message.headers or {}), dict(message.properties)
     listed, copies = message.has_died and headers.get("x-death"), headers.get("CC")

@@ -32,7 +32,7 @@ _ORIGIN: Final = re.compile(r"\A[a-z]+://[^/]*")
 
 
 def entity_name(address: str) -> str:
-    """Return the core's name for an entity's path, or for a URL that ends with the path."""
+    """Return the queue or exchange name for a Service Bus path, or for a URL that ends with one."""
     return _ORIGIN.sub("", address.lower()).strip("/")
 
 
@@ -58,7 +58,7 @@ def topic_of(queue: str) -> str | None:
 
 
 def entity_arguments(queue: str, max_delivery_count: int = MAX_DELIVERY_COUNT) -> Table:
-    """Return the arguments with which a queue dead-letters as an entity does by default."""
+    """Return the queue arguments that give the default dead-lettering of Service Bus."""
     return {
         "x-dead-letter-exchange": "",
         "x-dead-letter-routing-key": dead_letter_queue(queue),

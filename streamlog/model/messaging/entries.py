@@ -17,16 +17,25 @@ QUEUE: Final = "queue"
 EXCHANGE: Final = "exchange"
 TOPIC: Final = "topic"
 SUBSCRIBERS: Final = "subscribers"
-"""These are the kinds of destination of a binding. Only hubs make the last kind (ADR 67)."""
+"""The kind of binding destination that stands for one hub's MQTT subscribers (ADR 67).
+
+Only hubs create such bindings. The other kinds are QUEUE, EXCHANGE and TOPIC.
+"""
 RETAINED: Final = "retained"
-"""The destination that stands for the central hub, and after it all hubs that want the message."""
+"""The kind of destination of a retained MQTT message.
+
+Such a message goes to the central hub first, and then to all other hubs that have subscribers for it.
+"""
 HUB_KINDS: Final = (SUBSCRIBERS, RETAINED)
 LIVE: Final = "live"
-"""The destination that stands for all live routes. The router finds it without a binding."""
+"""The kind of destination that stands for all Redis and NATS subscribers. It needs no binding."""
 EXACT: Final = "exact"
 WORDS: Final = "words"
 GLOB: Final = "glob"
-"""The key of a live route is a routing key, a binding key with wildcards, or a pattern of Redis."""
+"""The kind of live route whose key is a Redis pattern.
+
+With EXACT, the key is a routing key. With WORDS, it is a binding key with wildcards.
+"""
 
 
 class VirtualHost(NamedTuple):
@@ -55,12 +64,16 @@ class Exchange(NamedTuple):
 
 
 class Queue(NamedTuple):
-    """A queue. It is transient if it has a `node`, and otherwise stored."""
+    """A queue's entry in the catalog.
+
+    A queue that has a `node` is transient, and lives in that node's memory. Any other is stored in a
+    topic.
+    """
 
     vhost: str
     name: str
     queue_id: int = 0
-    """A random number, which tells this queue from an earlier one of the same name."""
+    """A random number that distinguishes this queue from an earlier one of the same name."""
     durable: bool = True
     auto_delete: bool = False
     arguments: str = "{}"
@@ -70,19 +83,25 @@ class Queue(NamedTuple):
     member: int = 0
     """The id of the process whose memory holds a transient queue."""
     was_consumed: bool = False
-    """Whether a stored queue that is deleted when unused has had a consumer."""
+    """Whether a stored queue that is deleted when unused has ever had a consumer."""
     forward_to: str = ""
-    """The exchange to which the core itself publishes this queue's messages."""
+    """For an internal forwarding queue, the exchange to which its messages are published."""
     source_topic: str = ""
-    """The topic that such a queue reads, if it has no topic of its own."""
+    """The topic that a forwarding queue reads, if it has no topic of its own."""
     owner: str = ""
     owner_roles: tuple[str, ...] = ()
     push_end: str = ""
-    """The end at which the queue is pushed as a list, which is "left", "right" or not yet known."""
+    """The end at which Redis clients push to this list: "left", "right", or "" if not known yet."""
     ends_when_empty: bool = False
-    """Whether the queue was created as a list, and nobody has declared or bound it since."""
+    """Whether the queue is deleted when it stays empty.
+
+    That is so if it was created as a Redis list, and nobody has declared or bound it since.
+    """
     fence: int = 0
-    """A random number while a conditional deletion is under way. No host serves the queue then."""
+    """A random token while a conditional deletion is under way, or else 0.
+
+    No node serves the queue while it has one.
+    """
 
     @property
     def key(self) -> tuple[str, str]:
@@ -96,7 +115,7 @@ class Queue(NamedTuple):
 
     @property
     def ends_with_owner(self) -> bool:
-        """Whether the queue holds a user's subscription or delayed messages, and is deleted with it."""
+        """Whether the queue holds a user's subscription or delayed messages, and ends with the user."""
         return bool(self.owner) and self.name.startswith((OWN_PREFIX, DELAY_PREFIX))
 
     @property
@@ -117,6 +136,7 @@ class Binding(NamedTuple):
     owner: str = ""
     owner_roles: tuple[str, ...] = ()
     stamp: tuple[int, ...] = ()
+    """The term and the round in which a hub last declared the binding. An older command is ignored."""
 
     @classmethod
     def from_destination_label(cls, vhost: str, label: str) -> Binding:
@@ -140,7 +160,7 @@ class Binding(NamedTuple):
 
 
 class Member(NamedTuple):
-    """A node's process that follows the catalog."""
+    """A node's process that keeps a copy of the catalog. `member` is the random id of that process."""
 
     member: int
     node: int = 0
@@ -148,7 +168,7 @@ class Member(NamedTuple):
 
 
 class Leftover(NamedTuple):
-    """The topic and the native queue of a deleted queue, until they are deleted too."""
+    """The topic and the native queue of a deleted queue, which still have to be deleted."""
 
     stored_name: str
     queue_id: int = 0
@@ -157,7 +177,7 @@ class Leftover(NamedTuple):
 
 
 class LiveRoute(NamedTuple):
-    """The equal live subscriptions of one node's process (ADR 70)."""
+    """The catalog's entry for all identical Redis or NATS subscriptions on one node (ADR 70)."""
 
     vhost: str
     member: int

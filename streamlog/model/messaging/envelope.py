@@ -30,9 +30,12 @@ BODY_BYTES_MAX: Final = 16 << 20
 TEXT_BYTES_MAX: Final = 255
 """The longest name, routing key or property. A longer one in a topic's record is cut off."""
 EXPIRED: Final = "expired"
-"""The expiration of a message whose time has passed. With "0", a waiting consumer would get it."""
+"""The value of the property `expiration` for a message that has already expired.
+
+The value "0" would not do, because a waiting consumer still gets such a message.
+"""
 OWN_HEADERS_MAX: Final = 200
-"""The most application headers that become headers of their own. A record can have 255 in all."""
+"""The most application headers that are stored as separate record headers. A record can have 255."""
 TEXT_PROPERTIES: Final = (
     *("expiration", "group_id", "content_type", "content_encoding", "correlation_id", "reply_to"),
     *("message_id", "type", "user_id", "app_id", "cluster_id", "client_id"),
@@ -62,7 +65,10 @@ _to_json = json.JSONEncoder(separators=(",", ":")).encode
 
 @dataclass(slots=True)
 class Envelope:
-    """Everything of a message but its body. Reuse one for similar messages, and never change it."""
+    """A message's exchange, routing key, properties and headers, without its body.
+
+    Reuse one envelope for similar messages, and never change it.
+    """
 
     exchange: str = ""
     routing_key: str = ""
@@ -70,9 +76,9 @@ class Envelope:
     """The standard properties that are set, by the names in TEXT_PROPERTIES and NUMBER_PROPERTIES."""
     headers: Table | None = None
     has_died: bool = False
-    """Whether the core wrote the header `x-death`. One that a client sent has no meaning."""
+    """Whether this broker wrote the header `x-death`. Such a header from a client is ignored."""
     original: bytes = b""
-    """The details that the other fields cannot express, after a prefix that names their protocol.
+    """Protocol-specific data that the other fields cannot express, prefixed by the protocol's name.
 
     Other protocols ignore them. Any producer can write them, so an adapter must validate them.
     """
@@ -124,7 +130,7 @@ class Envelope:
 
     @classmethod
     def of(cls, record: Record) -> Envelope:
-        """Read any record. A header that is not what it claims to be stays a header with text."""
+        """Build the envelope of any record. A malformed special header is kept as a plain text header."""
         raw = {h.name: h.value or (b"" if h.HasField("value") else None) for h in record.headers}
         exchange, has_died = raw.pop(_EXCHANGE, None) or b"", raw.pop(_DIED, b"") is None
         original, properties = raw.pop(_ORIGINAL, None) or b"", dict[str, Any]()

@@ -17,7 +17,10 @@ _MEMBER: Final = re.compile(rb"\\(.)|(.)(?:-(.))?", re.DOTALL)
 
 
 def glob_matcher(pattern: str) -> Callable[[str], bool]:
-    """Return a function that tests a name. Its time is at most the product of the two lengths."""
+    """Compile a Redis glob into a predicate on names.
+
+    Matching takes time proportional to at most the product of the two lengths.
+    """
     parts = [b""]
     for token in _TOKEN.finditer(to_bytes(pattern)):
         if token[0] == b"*":
@@ -41,5 +44,5 @@ def _set_of(members: bytes, *, is_negated: bool) -> bytes:
 
 
 def literal_start(glob: str) -> str:
-    """Return the text with which every name begins that the glob matches."""
+    """Return the part of a glob before its first special character. Every match begins with it."""
     return re.split(r"[*?\[\\]", glob, maxsplit=1)[0]

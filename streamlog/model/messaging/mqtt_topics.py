@@ -46,7 +46,7 @@ def topic_of_key(key: str) -> str:
 
 
 def filter_of_pattern(pattern: str) -> str:
-    """Undo `pattern_of_filter`."""
+    """Return the MQTT topic filter for a binding key. This is the inverse of `pattern_of_filter`."""
     return pattern.translate(_SWAPPED)
 
 

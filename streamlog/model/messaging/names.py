@@ -14,17 +14,17 @@ NAME_BYTES_MAX: Final = 255
 STORED_PREFIX: Final = "mq."
 """The prefix of the topics and native queues that hold stored queues."""
 TOPIC_PREFIX: Final = "streamlog.topic."
-"""With this prefix, a topic can be named as a binding's queue, or as a binding's source exchange."""
+"""The prefix that makes the name of a binding's queue or source exchange stand for a topic."""
 NATIVE_PREFIX: Final = "streamlog.queue."
-"""With this prefix, a consumer names a native queue."""
+"""The prefix that makes the queue name of a consumer stand for a native queue."""
 FORWARDER_PREFIX: Final = "streamlog.forward."
-"""The prefix of the core's own queues, which feed an exchange from a topic or after a delay."""
+"""The prefix of the internal queues that publish a topic's records or delayed messages to an exchange."""
 DELAY_PREFIX: Final = f"{FORWARDER_PREFIX}@"
 """The prefix of the queue that holds one user's delayed messages for any exchange."""
 OWN_PREFIX: Final = "amq.user."
 """The prefix of the queues behind a user's subscriptions, which that user may use without an ACL."""
 TEMPORARY_PREFIX: Final = "amq.temp."
-"""The prefix of temporary queues. Their random names take the place of permissions."""
+"""The prefix of temporary queues. They need no ACLs, because their names cannot be guessed."""
 GENERATED_PREFIX: Final = "amq.gen-"
 REPLY_TO: Final = "amq.rabbitmq.reply-to"
 RESERVED_PREFIXES: Final = ("amq.", TOPIC_PREFIX, NATIVE_PREFIX, FORWARDER_PREFIX)
@@ -38,7 +38,7 @@ BUILT_IN: Final = {
     "amq.match": "headers",
     TOPIC_EXCHANGE: "topic",
 }
-"""The types of the exchanges that every virtual host has. They have no entries."""
+"""The types of the exchanges that every virtual host has. They are not stored in the catalog."""
 
 _REPLY_QUEUE: Final = re.compile(re.escape(REPLY_TO) + r"\.([0-9]{1,9})\.[0-9a-f]{32}")
 _HASHED: Final = re.compile(r"--[0-9a-f]{20}\Z")
@@ -71,7 +71,11 @@ def exchange_resource(vhost: str, exchange: str) -> str:
 
 
 def forwarder_name(exchange: str, topic: str = "") -> str:
-    """Return the name of the queue that feeds an exchange from a topic, or else after a delay."""
+    """Return the name of the internal queue that publishes to an exchange.
+
+    The queue forwards the records of `topic`. Without a topic, it forwards the exchange's delayed
+    messages.
+    """
     return f"{FORWARDER_PREFIX}{topic}:{exchange}"
 
 
@@ -81,7 +85,7 @@ def delay_queue_name(user: str) -> str:
 
 
 def own_queue_name(user: str, *parts: str) -> str:
-    """Return the name of one of a user's own queues. With one empty part, return their prefix."""
+    """Return the name of a queue that is private to a user. One empty part gives their common prefix."""
     return OWN_PREFIX + ".".join(_legal(each, "a-zA-Z0-9_-", 45) for each in (user, *parts))
 
 
@@ -102,7 +106,7 @@ def _vhost_part(vhost: str) -> str:
 
 
 def _legal(name: str, alphabet: str, length_max: int, *, is_taken: bool = False) -> str:
-    """Keep a name if possible. Otherwise add a hash, so that no two names become the same."""
+    """Restrict a name to an alphabet and a length. A changed name gets a hash, to keep it unique."""
     kept = re.sub(f"[^{alphabet}]", "_", name)[:length_max]
     if kept == name and not (is_taken or _HASHED.search(name)):
         return name

@@ -20,11 +20,11 @@ from streamlog.model.messaging.values import Scalar
 
 SELECTOR: Final = "x-streamlog-selector"
 NO_LOCAL: Final = "x-streamlog-not-from"
-"""A binding with these arguments takes only selected messages, or none of this client id."""
+"""The binding argument that leaves out the messages of one client id. SELECTOR holds a JMS selector."""
 SELECTOR_CHARACTERS_MAX: Final = 4_096
 DEPTH_MAX: Final = 32
 LIKE_STEPS_MAX: Final = 1 << 20
-"""LIKE is unknown if the lengths of the value and of the pattern multiply to more than this."""
+"""The highest product of a value's and a pattern's length for LIKE. Above it, the result is unknown."""
 
 Expression = Callable[[Envelope], Any]
 TOKEN: Final = re.compile(
@@ -54,7 +54,7 @@ def compile_selector(text: str) -> Callable[[Envelope], bool]:
 
 
 class Parser:
-    """Parses by recursive descent. Its methods go from the weakest operator to the strongest.
+    """A recursive-descent parser for JMS selectors. Its methods go from low to high precedence.
 
     `sql_filters.py` overrides the parts in which the language of Service Bus differs.
     """
@@ -72,7 +72,7 @@ class Parser:
         return TOKEN.findall(text)
 
     def compiled(self) -> Callable[[Envelope], bool]:
-        """Parse the whole text. Raises INVALID_REQUEST."""
+        """Parse the whole text, and return a predicate on messages. Raises INVALID_REQUEST."""
         condition = self._disjunction()
         self._expect("", "an operator or the end")
         return lambda message: condition(message) is True
@@ -83,6 +83,7 @@ class Parser:
     def _chain(
         self, operand: Callable[[], Expression], operators: Mapping[str, Callable[[Any, Any], Any]]
     ) -> Expression:
+        """Parse operands that are joined by left-associative operators of equal precedence."""
         first, rest = operand(), []
         while token := self._take(*operators):
             rest.append((operators[token], operand()))
@@ -114,6 +115,7 @@ class Parser:
         return _negated(test)
 
     def _membership(self, left: Expression) -> Expression | None:
+        """Parse a BETWEEN, IN or LIKE test of `left`, or return None if none follows."""
         if self._take("BETWEEN"):
             low = self._sum()
             self._expect("AND")
@@ -183,6 +185,7 @@ class Parser:
         return self._tokens.pop()[1:-1].replace("''", "'")
 
     def _nested(self, part: Callable[[], Expression]) -> Expression:
+        """Parse a nested expression, and enforce DEPTH_MAX."""
         self._depth += 1
         if self._depth > DEPTH_MAX:
             raise self._invalid(f"it is nested more than {DEPTH_MAX} levels deep")
@@ -191,6 +194,7 @@ class Parser:
         return result
 
     def _take(self, *choices: str) -> str:
+        """Consume and return the next token if it is one of the choices, or else return ""."""
         return self._tokens.pop().upper() if self._tokens[-1].upper() in choices else ""
 
     def _expect(self, token: str, description: str = "") -> None:
@@ -252,7 +256,7 @@ def compare(sign: str, left: Any, right: Any) -> bool | None:
 
 
 def calculate(function: Callable[[Any, Any], Any], left: Any, right: Any) -> Any:
-    """Calculate as Java does, where integers wrap around at 64 bits."""
+    """Apply an arithmetic operator as Java does, where integers wrap around at 64 bits."""
     result = function(left, right) if _are_numbers(left, right) else None
     return (result + (1 << 63)) % (1 << 64) - (1 << 63) if isinstance(result, int) else result
 

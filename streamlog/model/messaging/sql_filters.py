@@ -18,7 +18,7 @@ from streamlog.model.messaging.values import Scalar
 
 FILTER_CHARACTERS_MAX: Final = 1_024
 JOINED_CHARACTERS_MAX: Final = 4_096
-"""The result of `+` is unknown if it would be a longer text than this."""
+"""The longest text that `+` may produce. A longer result is unknown."""
 SYSTEM_PROPERTIES: Final = {
     "CorrelationId": "correlation_id",
     "MessageId": "message_id",

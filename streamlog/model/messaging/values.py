@@ -12,7 +12,7 @@ from typing import Any, Final, NamedTuple, TypeAlias
 
 
 class Scalar(NamedTuple):
-    """A number whose type Python does not have.
+    """A number with an AMQP type that Python lacks, such as int8, float32 or decimal.
 
     `kind` is a key of INTEGER_RANGES, "float32", or "decimal". A decimal's value is a pair of the
     number of decimal places and the unscaled, unsigned 32-bit integer.
@@ -47,7 +47,7 @@ def to_text(data: bytes) -> str:
 
 
 def plain(value: Value) -> Any:
-    """Return the value as JSON can hold it. Bytes become Base64."""
+    """Convert a value to one that JSON can hold. Bytes become Base64."""
     if isinstance(value, Scalar):
         return list(value.value) if value.kind == "decimal" else value.value
     if isinstance(value, dict):
@@ -58,13 +58,13 @@ def plain(value: Value) -> Any:
 
 
 def as_text(value: Value) -> str:
-    """Return the value for a protocol whose headers are only text."""
+    """Format a value as text, for a protocol whose headers have no other types."""
     simple = "" if value is None else plain(value)
     return simple if isinstance(simple, str) else json.dumps(simple, separators=(",", ":"))
 
 
 def type_of(value: Value) -> Any:
-    """Return what `typed` needs in order to undo `plain`: a name, or a list or dict of types."""
+    """Describe a value's type, so that `typed` can restore it: a name, or a list or dict of types."""
     if isinstance(value, Scalar):
         return value.kind
     if isinstance(value, dict):
@@ -75,7 +75,11 @@ def type_of(value: Value) -> Any:
 
 
 def typed(value: Any, kind: Any, depth: int = 0) -> Value:
-    """Undo `plain`. Any producer can write a record, so this raises ValueError for a mismatch."""
+    """Restore a value from its JSON form and its type description. This is the inverse of `plain`.
+
+    Raises ValueError if the two do not match, which is possible because any producer can write a
+    record.
+    """
     match kind, value:
         case "text", str():
             return to_text(to_bytes(value))

@@ -69,7 +69,10 @@ class Coordinator(ABC, Generic[StateT, CommandT, RecordT, LeadingT]):
         settings: LiveSettings,
         worker: Worker | None = None,
     ) -> None:
-        """Take a `worker` for snapshots if the state is large, and immutable throughout."""
+        """Create a coordinator.
+
+        Pass a `worker` for snapshots if the state is large and fully immutable.
+        """
         self.group = group
         self._clock, self._settings = clock, settings
         self._runtime = StateMachineRuntime(

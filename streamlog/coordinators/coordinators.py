@@ -50,7 +50,7 @@ class Coordinators(ABC, Generic[CoordinatorT]):
         self._tasks.start(self._follow_replicas(), f"coordinators of {self.topic.name}")
 
     def _start_once_topic_exists(self) -> None:
-        """Do what `start` does, but run no task until the topic exists."""
+        """Start tracking this node's replicas like `start`, but run no task until the topic exists."""
 
         def follow() -> None:
             self._replicas_changed.set()

@@ -34,7 +34,10 @@ class Forwarding(Generic[CoordinatorT]):
         coordinators: Coordinators[CoordinatorT],
         cluster_version: int = QUEUES,
     ) -> None:
-        """Name the feature in `what` for error messages, and give the cluster version it needs."""
+        """Create the service.
+
+        `what` names the feature in errors, and `cluster_version` is the one it needs.
+        """
         self._what, self._view, self._cluster_version = what, view, cluster_version
         self._calls, self._coordinators = calls, coordinators
 
@@ -63,6 +66,7 @@ class Forwarding(Generic[CoordinatorT]):
         answer: type[ResponseT],
         owner: Owner | None = None,
     ) -> ResponseT:
+        """Call a coordinator, and retry while its partition has no leader."""
         for _ in range(TRIES):
             try:
                 return await self._calls.call(to, method, request, answer, owner)

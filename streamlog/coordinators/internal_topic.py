@@ -58,7 +58,10 @@ class InternalTopic:
             return self.known or await self._make()
 
     async def grown_to(self, partition_count: int) -> Topic:
-        """Return a topic without keys once it has this many partitions. Raises StreamlogError."""
+        """Add partitions until the topic has this many, and return it. Raises StreamlogError.
+
+        Use this only for a topic whose partitions are not chosen by key.
+        """
         if len((topic := await self.ensured()).partitions) >= partition_count:
             return topic
         operations = self._cluster.operations

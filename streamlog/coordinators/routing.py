@@ -44,7 +44,7 @@ class CoordinatorRouting(ByListener, Generic[CoordinatorT]):
         kind: str,
         check_key: Callable[[str], None],
     ) -> None:
-        """Take `kind`, the noun for a key in messages, and `check_key`, which validates a key."""
+        """Create the router. `kind` names a key in error messages, and `check_key` validates a key."""
         self._coordinators, self._partitions = coordinators, partitions
         self._kind, self._check_key = kind, check_key
 

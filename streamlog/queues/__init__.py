@@ -11,10 +11,10 @@ covers (ADR 54).
 - `coordinator` runs the queues of one partition of `__queues`.
 - `metadata_watch` finds the queues that a change of the cluster's metadata concerns.
 - `queue` runs the rounds of one queue, `commits` commits them, and `workers` answers its workers.
-- `consumer` serves a Consume stream, and `receivers` keeps the line of waiting streams and calls.
+- `consumer` serves a Consume stream, and `receivers` keeps the waiting streams and calls in order.
 - `local_worker` lets the messaging core work on a queue at its coordinator.
 - `recipients` lists the nodes to which that worker passes messages.
-- `deliveries` adds the records to leases, and `receipts` encodes the names of leases.
+- `deliveries` adds the records to leases, and `receipts` encodes the tokens that identify leases.
 - `inheritance` accounts for the leases that the former coordinator did not commit.
 - `core` holds the replicated state and the dispatcher, without I/O.
 - `intake` reads records from the topics and `rows` turns them into messages or runs.

@@ -19,17 +19,17 @@ from streamlog.model.shares import Shares
 from streamlog.queues.core.dispatcher import Dispatcher
 
 OPEN_MESSAGES_MAX: Final = 2_000_000
-"""The open messages of all queues on a node. Each takes a few hundred bytes."""
+"""The limit for the open messages of all queues on a node. Each takes a few hundred bytes."""
 OPEN_MESSAGES_ALWAYS: Final = 100
 """A queue may have this many open messages even when its owner's share is used up."""
 READERS_MAX: Final = 100_000
-"""The readers of all queues on a node. A queue has one for each partition and priority level."""
+"""The limit for the readers of all queues on a node. A queue has one per partition and priority level."""
 
 _LOG = logging.getLogger(__name__)
 
 
 class NodeLimits:
-    """The memory that all queues on a node share, counted by their owners."""
+    """The limits on open messages and readers that all queues on a node share, divided by owner."""
 
     def __init__(self) -> None:
         self.open_messages = Shares(OPEN_MESSAGES_MAX)
@@ -37,7 +37,10 @@ class NodeLimits:
 
 
 class Allowance:
-    """Sets `held` and the limit on open messages of one dispatcher."""
+    """Applies the owner's permissions and share of the node to one queue.
+
+    It sets the dispatcher's `held`, and its limit on open messages.
+    """
 
     def __init__(self, dispatcher: Dispatcher, view: ClusterView, limits: NodeLimits) -> None:
         self._queue, self._view, self._limits = dispatcher, view, limits
@@ -45,7 +48,7 @@ class Allowance:
         self._open_messages = self._readers = 0
 
     def review(self) -> None:
-        """Decide whether the queue is held, after its definition or the metadata has changed."""
+        """Decide whether to suspend the queue, after its definition or the metadata has changed."""
         queue, readers = self._queue, self._limits.readers
         self.release()
         self._user = queue.owner.user
@@ -80,7 +83,7 @@ class Allowance:
 
 
 def lacking_on_topics(view: ClusterView, queue: Dispatcher, operation: Operation) -> str:
-    """Return why the owner may not do this with one of the bound topics, or "" if it may."""
+    """Return why the queue's owner may not perform an operation on all its topics, or "" if it may."""
     reasons = (
         lacking(view, queue.owner, operation, ResourceType.TOPIC, name) for name in queue.topics
     )

@@ -1,4 +1,4 @@
-"""Decides when a queue's decisions are committed, and wakes those who wait for a commit.
+"""Decides when a queue's decisions are committed, and wakes the tasks that wait for a commit.
 
 A decision is committed at once if a caller waits for it. Other decisions wait up to LAZY_MS for the
 next such commit. One change is committed at a time.
@@ -19,13 +19,13 @@ from streamlog.queues.core.dispatcher import Dispatcher
 from streamlog.queues.v1.queues_pb2 import QueueChange
 
 LAZY_MS: Final = 50
-"""The longest time for which a decision that holds nobody up stays uncommitted."""
+"""The longest time for which a decision stays uncommitted if nobody waits for it."""
 CURSORS_MS: Final = 1_000
 """The interval between commits while only the cursors have moved."""
 
 
 class Commits:
-    """The commits of one queue, and the signal that starts its next round."""
+    """Schedules and performs one queue's commits, and holds the signal that starts its next round."""
 
     def __init__(
         self,
@@ -53,7 +53,7 @@ class Commits:
         self._wakeup.notify()
 
     def fail(self, error: BaseException) -> None:
-        """Have the next round raise the exception that has ended one of the queue's tasks."""
+        """Make the next round raise an exception that has ended one of the queue's tasks."""
         self.defect = error
         self.wake()
 
@@ -101,7 +101,7 @@ class Commits:
     # Methods for the queue's rounds.
 
     def begin_round(self) -> None:
-        """Forget the signals so far, because the round that begins now deals with their causes."""
+        """Clear the wake-up flag, because the round that begins now handles all earlier signals."""
         self._is_woken = False
 
     def is_due(self, now_ms: float) -> bool:
@@ -136,7 +136,7 @@ class Commits:
                 timer.cancel()
 
     def end(self) -> None:
-        """Wake all who wait for a commit, because none will come."""
+        """Mark the queue as ended, and wake everything that waits for a commit."""
         self.has_ended = True
         for waiting in self._waiting.values():
             for function in waiting:

@@ -1,9 +1,9 @@
 """Serves one Consume stream at its queue's coordinator.
 
 The reader applies settlements and credit as they arrive. The queue's rounds lease messages as far as
-the credit goes. The writer sends each delivery as soon as it may leave, together with the results
-that are committed by then. Results get a response of their own only if they have waited for as long as
-the worker allows.
+the credit goes. The writer sends each delivery as soon as its leases allow, together with the results
+that are committed by then. Results get a response of their own only if they have waited for as long
+as the worker allows.
 
 Invariant: the result of a settlement is sent only after its commit. So is a lease, unless the
 queue's reservation covers it.
@@ -37,12 +37,12 @@ RESULTS_MAX: Final = 10_000
 DELIVERIES_MAX: Final = 2
 """The worker is not served while this many deliveries wait to be sent."""
 ENDS_MAX: Final = 100
-"""The stream is not read while this many ends of its credit wait to be sent."""
+"""The stream is not read while this many responses that end its credit wait to be sent."""
 
 
 @dataclass(slots=True)
 class _Delivery:
-    """The leases for one response, which may be none if it only ends the credit."""
+    """The leases for one response. There are none if the response only ends the credit."""
 
     revision: int
     """The revision that must be committed first."""
@@ -58,7 +58,7 @@ class _Delivery:
 
 @dataclass(slots=True)
 class _Results:
-    """The results of one request that are not sent yet."""
+    """The settlement results of one request that are not sent yet."""
 
     revision: int
     results: list[pb.SettleResult]
@@ -66,7 +66,7 @@ class _Results:
 
 
 class Consumer(Receiver):
-    """The worker at the other end of a Consume stream."""
+    """Serves one worker's Consume stream at the queue's coordinator."""
 
     def __init__(
         self, workers: Workers, stream: ServerStream, start: pb.ConsumeStart, consumer_id: int
@@ -86,14 +86,14 @@ class Consumer(Receiver):
         self._results_due_s = 0.0
         self._to_write, self._to_read = Wakeup(), Wakeup()
         self._credit_epoch = 0
-        """It counts how often the credit has ended."""
+        """How often the stream's credit has ended."""
         self._credited = 0, 0.0
         """The number of the latest request that gave credit, and the time of its arrival."""
         self._credit_timer: asyncio.TimerHandle | None = None
-        """It exists while the credit ends with the next delivery."""
+        """The timer of a request with `wait_ms`. While it exists, the next delivery ends the credit."""
         self._throttled: asyncio.Task[None] | None = None
         self._uncommitted: deque[tuple[int, int]] = deque()
-        """The revision and the number of messages of each early delivery that was sent."""
+        """The revision and the message count of each delivery that was sent before its commit."""
         self._is_closing = self._is_abandoned = False
 
     async def serve(self, first: pb.ConsumeRequest) -> None:
@@ -180,7 +180,7 @@ class Consumer(Receiver):
             self._add_credit(request.credit, request.wait_ms)
 
     def _send_results_within(self, wait_ms: int) -> None:
-        """Set the deadline of all results so far. The newest ones carry it."""
+        """Make sure that all results so far are sent within this time."""
         newest = self._results[-1]
         newest.due_s = min(newest.due_s, self._loop.time() + wait_ms / 1_000)
         if not wait_ms or self._unsent_results >= RESULTS_MAX:
@@ -222,7 +222,7 @@ class Consumer(Receiver):
         self._wait_in_line()
 
     def _wait_in_line(self) -> None:
-        """Join the line of receivers, unless the stream or the user's quota is behind."""
+        """Join the waiting receivers, unless the stream is behind or the user is over its quota."""
         if not self.credit or self._throttled or len(self._deliveries) >= DELIVERIES_MAX:
             return
         if self._workers.is_waiting(self) or self._permit.take_turn_now():
@@ -270,7 +270,7 @@ class Consumer(Receiver):
             await self._to_write.wait()
 
     async def _response(self) -> pb.ConsumeResponse:
-        """Take the next delivery if it may leave, and all results that are committed."""
+        """Build a response from the next delivery, if it may be sent, and all committed results."""
         response, commits = pb.ConsumeResponse(), self._commits
         if self._deliveries and self._deliveries[0].revision <= commits.committed:
             await self._deliver(self._deliveries.popleft(), response)

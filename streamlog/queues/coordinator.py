@@ -88,7 +88,7 @@ class Leading:
         self._is_on_duty, self.is_current = False, True
         self.began_s = asyncio.get_running_loop().time()
         self.on_end: dict[Callable[[], None], None] = {}
-        """Each is called when the term ends, after which `is_current` is False."""
+        """Callbacks for the end of the term, after which `is_current` is False."""
 
     def duties(self) -> Sequence[Coroutine[Any, Any, None]]:
         return [self._follow_topics()]
@@ -165,7 +165,7 @@ class QueueCoordinator(Coordinator[State, QueueChange, QueueChange, Leading]):
             limits,
         )
         self._tails, self._caught_up = tails, caught_up
-        """The event is set once the node has the metadata that it missed while it was down."""
+        """An event that is set once the node has the metadata that it missed while it was down."""
 
     def begin(self) -> Leading:
         state_budget = StateBudget(lambda: self.state)
@@ -204,7 +204,7 @@ class QueueCoordinator(Coordinator[State, QueueChange, QueueChange, Leading]):
         log_failure(error)
 
     async def create(self, request: pb.CreateQueueRequest, owner: Owner) -> pb.CreateQueueResponse:
-        """Create a queue. The owner has the permissions that its definition needs."""
+        """Create a queue. The owner's permissions for its definition must already have been checked."""
         definition = checked(request.definition)
         needed = bound_topics if request.validate_only else named_topics
         await require_topics(self._topic_access.view, needed(definition))
@@ -224,7 +224,7 @@ class QueueCoordinator(Coordinator[State, QueueChange, QueueChange, Leading]):
         owner: Owner,
         starts: Mapping[PartitionId, int],
     ) -> QueueChange:
-        """Return the change that creates a queue, which reads some partitions from these offsets."""
+        """Return the change that creates a queue. `starts` has the first offsets of some partitions."""
         head = QueueHead(
             name=name,
             queue_id=self._random.getrandbits(64),

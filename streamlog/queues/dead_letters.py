@@ -85,6 +85,10 @@ class DeadLetters:
                 await asyncio.sleep(RETRY_S)
 
     async def _begin_batch(self) -> None:
+        """Choose the next dead messages and a new producer epoch.
+
+        The caller commits both before sending.
+        """
         queue, name = self._queue, self._queue.config.dead_letter_topic
         if (topic := self._topic_access.view.topic(name)) is None:
             why = f"dead.letter.topic {name!r} does not exist; create it, or change the setting"
@@ -102,6 +106,7 @@ class DeadLetters:
             queue.open.put(id_, queue.open.delivery(id_)._replace(phase=SENDING))
 
     async def _send(self) -> None:
+        """Append the committed batch to the dead-letter topic, and close its messages."""
         queue, ids = self._queue, sorted(self._queue.open.by_phase[SENDING])
         topic = self._topic_access.view.topic_by_id(queue.head.outbox.topic_id)
         # A batch for a former dead-letter topic must not wait for a permission that may never return,

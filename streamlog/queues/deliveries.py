@@ -27,7 +27,7 @@ from streamlog.v1.record_pb2 import Record
 UNREADABLE_MS: Final = 1_000
 """The redelivery delay of messages whose records cannot be read at the moment."""
 CHECKED_ROWS_MAX: Final = 2_000
-"""The most rows of waiting messages that one empty delivery checks."""
+"""The most rows of waiting messages that are checked for removed records after an empty delivery."""
 
 
 class Delivered(NamedTuple):
@@ -46,7 +46,7 @@ class Delivered(NamedTuple):
 
 
 class Deliveries:
-    """Reads the records of one queue's leases. `on_change` is called when it decides something."""
+    """Adds the records to one queue's leases. It calls `on_change` when it drops or releases any."""
 
     def __init__(
         self,
@@ -61,7 +61,7 @@ class Deliveries:
         """The number of messages so far that were closed because they could not be delivered."""
 
     async def of(self, leases: Sequence[Lease], only: Only = None) -> list[Delivered]:
-        """Return the messages of these leases. Raises StreamlogError if none can be read."""
+        """Read and return the messages of these leases. Raises StreamlogError if none can be read."""
         dropped = self.dropped
         found, delivered = await self._records(leases), list[Delivered]()
         for lease in leases:
@@ -108,7 +108,7 @@ class Deliveries:
                 next_id = first_id + len(stored.records)
 
     def release(self, leases: Iterable[Lease], delay_ms: int = 0) -> None:
-        """Take back leases whose messages have not left the node."""
+        """Release leases whose messages were never sent to their worker."""
         how = pb.Settlement(disposition=pb.DISPOSITION_RELEASE, duration_ms=delay_ms)
         for id_, message, delivery, _ in leases:
             self._queue.settle(range(id_, id_ + message.length), delivery.lease, how, self._now())
@@ -148,7 +148,8 @@ class Deliveries:
         (record,) = stored.records
         name, partition, offset, original = as_delivered(self._queue, topic, lease.message, record)
         if original is not record and name not in self._queue.topics:
-            self._drop(range(lease.id, lease.id + 1), "purged")  # It was unbound since its redrive.
+            # Its topic was unbound since the redrive.
+            self._drop(range(lease.id, lease.id + 1), "purged")
             return None
         if original is not record and only is not None:
             source = self._topic_access.view.topic(name)

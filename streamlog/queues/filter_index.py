@@ -35,9 +35,9 @@ from streamlog.v1.record_pb2 import Record
 
 STEPS_MAX: Final = 4_000
 STEPS_PER_RECORD: Final = 16
-"""A look-up may take STEPS_MAX steps, and this many more for each record."""
+"""The steps that a look-up may take for each record, in addition to STEPS_MAX."""
 HEADERS_PER_STEP: Final = 16
-"""A visit to a node takes one step, and another for each time this many headers of the record."""
+"""The number of a record's headers for which a visit to a tree node counts one extra step."""
 EDGES_MAX: Final = 512
 """A member's paths are shortened to about this many edges in total, but to no fewer than two each."""
 
@@ -63,7 +63,7 @@ class _Node:
     """The number of its children and leaves."""
     edges: _Edges = field(default_factory=dict)
     negated_edges: _Edges = field(default_factory=dict)
-    """These edges also hold for a record that lacks their subject."""
+    """The edges of negated conditions, which also hold for a record that lacks their subject."""
     leaves: dict[bytes, _Leaf] = field(default_factory=dict)
     """The filters whose paths end here, by their serialized form."""
 
@@ -110,7 +110,10 @@ class _Leaf:
 
 
 class FilterIndex(Generic[Member]):
-    """A set of members, each with the filters of which a record must pass one to concern it."""
+    """Finds the members that want a record.
+
+    Each member has filters, of which the record must pass one.
+    """
 
     def __init__(self) -> None:
         self._root = _Node()
@@ -121,7 +124,7 @@ class FilterIndex(Generic[Member]):
         """How many paths have each range and each negation."""
 
     def add(self, member: Member, filters: Sequence[RecordFilter]) -> None:
-        """Add a member that is not in the index. If it has no filters, every record concerns it."""
+        """Add a member that is not in the index. If it has no filters, every record matches it."""
         leaves, used = self._members[member] = {}, []
         if not filters:
             self._unfiltered[member] = None
@@ -159,7 +162,7 @@ class FilterIndex(Generic[Member]):
                 node = node.parent
 
     def concerned(self, records: Sequence[Record]) -> list[Member]:
-        """Return the members that one of the records concerns.
+        """Return the members whose filters at least one of the records passes.
 
         If finding them takes too many steps, return all members. They then filter the records
         themselves, in turns that do not block the event loop.
@@ -179,7 +182,7 @@ class FilterIndex(Generic[Member]):
 
 @dataclass(slots=True)
 class _Search:
-    """The state of one look-up, which skips the parts of the tree whose members it has all found."""
+    """The state of one look-up. It skips each subtree whose members have all been found."""
 
     found: dict[Any, None]
     steps_left: int

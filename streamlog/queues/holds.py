@@ -1,4 +1,4 @@
-"""Keeps retention from deleting what a queue with `hold.retention` is not done with.
+"""Keeps retention from deleting records that a queue with `hold.retention` has not finished with.
 
 Before a partition's leader deletes by retention, it asks every queue coordinator for its holds.
 The coordinators answer from their committed state, so a hold survives any failover. Only a
@@ -42,7 +42,7 @@ def holds_in(state: State, view: ClusterView) -> HoldsResponse:
 
 
 class Holds:
-    """Gathers the holds of all queues of the cluster, for the retention of one node."""
+    """Collects the retention holds of all queues in the cluster, for one node's retention."""
 
     def __init__(self, view: ClusterView, calls: LeaderCalls) -> None:
         self._view, self._calls = view, calls

@@ -24,11 +24,14 @@ LOOK_S: Final = 1.0
 DRIFT: Final = 1.1
 """The factor by which the former coordinator's clock may be slower than this one."""
 _NEVER_REPORTS: Final = (1 << 64) - 1
-"""This stands for a worker that has not reported in time. No stream is expected to have this id."""
+"""A placeholder id for a worker that has not reported in time. No stream is expected to have it."""
 
 
 class Inheritance:
-    """Ends the reservation that one queue inherited. `on_change` is called when it has."""
+    """Resolves the early leases that one queue's former coordinator may have granted.
+
+    It calls `on_change` when all of them are accounted for.
+    """
 
     def __init__(
         self,
@@ -40,7 +43,7 @@ class Inheritance:
         self._queue, self._intake, self._now, self._on_change = dispatcher, intake, now, on_change
         self._reservation = dispatcher.reservation
         self.wake_worker: Callable[[], None] | None = None
-        """The queue's `LocalWorker` sets this, to hear of the end as well."""
+        """A callback of the queue's `LocalWorker`, which is also called when the leases are resolved."""
         self._all_reported = Wakeup()
         self._awaited = dict(self._reservation.unreported)
 
@@ -50,12 +53,12 @@ class Inheritance:
         return self._reservation.inherited_until_ms is not None
 
     def report(self, consumer_id: int) -> None:
-        """Take note that the worker of a former stream has claimed all that it got there."""
+        """Record that the worker of a former stream has claimed all messages that it got there."""
         self._reservation.unreported.pop(consumer_id, None)
         self.give_up_on(consumer_id)
 
     def give_up_on(self, consumer_id: int) -> None:
-        """Stop waiting for a worker that will claim nothing more, but may have seen more."""
+        """Stop waiting for a worker that will claim nothing more, but may have seen more messages."""
         if consumer_id in self._reservation.unreported:
             # A later coordinator's worker has the same id, and its report must not erase the doubt.
             self._reservation.unreported[_NEVER_REPORTS] = None
@@ -64,7 +67,7 @@ class Inheritance:
             self._all_reported.notify()
 
     async def read_for(self, leases: Iterable[Leased]) -> None:
-        """Open the messages of these leases if they are reserved. Raises StreamlogError.
+        """Open the messages of these leases if they are reserved but unread. Raises StreamlogError.
 
         It reads no further, because a later record may belong to a transaction that waits for this.
         """

@@ -37,10 +37,11 @@ TURN_RECORDS: Final = 500
 CATCH_UP_S: Final = 2.0
 """The longest time for which a call waits until the queue has read what it needs."""
 ENDS_S: Final = 2.0
+"""How often a queue that is behind asks for the bounds of its partitions."""
 SKIPS_EVERY: Final = 15
-"""After this many times ENDS_S, the cursors move past the records that the filters left out."""
+"""The number of ENDS_S intervals after which the cursors move past records that the filters left out."""
 NO_START: Final = -1
-"""It stands for a log's start that is not known yet, and lies below every real one."""
+"""The placeholder for a log's start that is not known yet. It is below every real offset."""
 FIRST_RETRY_S: Final = 0.05
 RETRY_S_MAX: Final = 1.0
 """The first and the longest pause between retries."""
@@ -64,21 +65,24 @@ class Intake:
         self._tails, self._now, self._on_read = tails, now, on_read
         self._sleepers: dict[Sleeper, None] = {}
         self.runs_forbidden = 0
-        """The number of changes of the definition that are waiting for all runs to be described."""
+        """How many changes of the definition wait for all runs to be split.
+
+        No new runs are made meanwhile.
+        """
         self._readers: dict[tuple[PartitionId, range], asyncio.Task[None] | None] = {}
         """The reader tasks, keyed by partition and by the priorities of a level."""
         self._filters: dict[int, list[RecordFilter]] = {}
         """The filters of each topic id. An empty list accepts all records."""
         self._turns: defaultdict[int, asyncio.Lock] = defaultdict(asyncio.Lock)
         self._room: defaultdict[int, Wakeup] = defaultdict(Wakeup)
-        """For each level, the signal for the reader that has the turn and waits for room."""
+        """For each level, the signal for the reader that holds the level's lock and waits for room."""
         self._follows_ends = self._resumes = False
         self.ends: dict[PartitionId, int] = {}
         """The last known end offset of each partition."""
         self.problems: dict[PartitionId, str] = {}
         self._starts: dict[PartitionId, int] = {}
         self._saw_control_entry = False
-        """The start of a log may have moved. Leaders of older releases report a trim only so."""
+        """Whether a log's start may have moved. Older leaders report a trim only by a control entry."""
         self._has_holes: dict[PartitionId, bool] = {}
         self._record_bytes: dict[PartitionId, float] = {}
         """The average size of a stored record."""
@@ -127,7 +131,7 @@ class Intake:
         return self._topic_access.view.has_version(QUEUE_RECIPIENTS)
 
     def wake(self) -> None:
-        """Wake the readers that sleep, which first skip the records that the filters left out."""
+        """Wake the waiting readers, which first skip the records that the filters left out."""
         for sleeper in list(self._sleepers):
             self._tails.wake(sleeper)
 
@@ -139,7 +143,7 @@ class Intake:
         self._readers, self._read_until_ms = {}, {}
 
     def follow_recovery(self, partition: PartitionId) -> None:
-        """Go back to where a forced recovery has cut the log, if there was one."""
+        """Move a cursor back to where a forced recovery has cut the log, if there was one."""
         queue, recoveries = self._queue, self._topic_access.recoveries.get(partition, ())
         epoch = queue.head.recovery_epochs.get(key_of(partition), 0)
         if epoch > len(recoveries):
@@ -217,7 +221,7 @@ class Intake:
         )
 
     def unread(self) -> int:
-        """Return how many offsets of the topics the queue has not dealt with yet."""
+        """Return how many offsets of the topics the queue has not processed yet."""
         return sum(self._queue.unread(at, self.ends.get(at, 0)) for at in self._queue.cursors)
 
     def has_holes(self) -> bool:
@@ -240,7 +244,7 @@ class Intake:
         return int((self.ends.get(partition, 0) - offset) * self._record_bytes.get(partition, 0))
 
     def follow_bounds(self, partition: PartitionId, bounds: ReadResponse) -> None:
-        """Take note of where a log starts and ends now."""
+        """Update the known start and end of a partition, and wake its readers if it has grown."""
         is_current = len(bounds.recoveries) == len(self._topic_access.recoveries.get(partition, ()))
         if partition in self._queue.cursors and is_current:
             self._has_holes[partition] = bounds.has_holes
@@ -312,6 +316,7 @@ class Intake:
             queue.counted["purged"] += dropped
 
     async def _read(self, partition: PartitionId, level: range) -> None:
+        """Keep reading one partition for one priority level, as far as there is room."""
         pause_s = FIRST_RETRY_S
         while True:
             try:
@@ -361,7 +366,7 @@ class Intake:
         self._resumes = False
 
     def _resume(self, partition: PartitionId, start: int) -> None:
-        """Take one turn from this offset, for all keys whose postponed messages begin within it."""
+        """Reread up to TURN_RECORDS offsets, for all keys whose postponed messages begin among them."""
         queue, filters = self._queue, self._filters[partition[0]]
         offsets = range(start, start + TURN_RECORDS)
         keys = dict.fromkeys(queue.postponed.hashes_within(partition, offsets))
@@ -370,13 +375,16 @@ class Intake:
         missing = queue.postponed.resume(partition, range(start, stop), found, admit)
         if self._has_holes.get(partition):
             queue.counted.update(deleted=missing, cleaned=missing)
-        elif filters:  # They have changed.
+        elif filters:  # The filters have changed.
             queue.counted["filtered"] += missing
         else:
             self._count_deleted(missing)
 
     async def _sleep(self, partition: PartitionId, level: range) -> bool:
-        """Wait for a record that concerns the queue. Return False if the wait ended without one."""
+        """Wait for a record that passes the queue's filters.
+
+        Return False if the wait ended without one.
+        """
         offset, woken = self._position(partition, level), asyncio.get_running_loop().create_future()
         skip, read = partial(self._skip, partition), partial(self._read_now, partition, level)
         start, filters = self._starts.get(partition, NO_START), self._filters.get(partition[0], ())
@@ -399,7 +407,7 @@ class Intake:
     def _read_now(
         self, partition: PartitionId, level: range, offset: int, bounds: tuple[int, int]
     ) -> int:
-        """Take a turn for a reader that sleeps at `offset`, and return the offset that it reaches.
+        """Read for a reader that waits at `offset`, and return the offset that it reaches.
 
         Nothing is read if another partition's turn comes first, or if the cursor is elsewhere.
         """
@@ -428,10 +436,11 @@ class Intake:
             return
         known_start = self._starts.get(partition, NO_START)
         start, end = await self._topic_access.load(partition, offset, known_start)
-        if partition in self._queue.cursors:  # It may have been unbound meanwhile.
+        if partition in self._queue.cursors:  # The topic may have been unbound meanwhile.
             self._follow_log(partition, start, end)
 
     def _follow_log(self, partition: PartitionId, start: int, end: int) -> None:
+        """Store a log's new bounds, and drop the messages that retention has deleted."""
         self.ends[partition] = end
         if not self._follows_ends:
             self._start_following_ends()
@@ -439,7 +448,7 @@ class Intake:
         cursor, unseen = self._queue.cursors[partition], self._queue.head.unseen
         has_looked = True
         if unseen and unseen.pop(key_of(partition), False):
-            has_looked = any(cursor)  # It may have read from the node's cache.
+            has_looked = any(cursor)  # The queue may have read from the node's cache.
             self._queue.move(partition, cursor)  # The next commit stores that it has looked.
         deleted = self._queue.skip_to(partition, start)
         self._count_deleted(deleted if has_looked else 0)
@@ -448,7 +457,7 @@ class Intake:
         self._starts[partition] = start
 
     def _pass_control_entries(self, partition: PartitionId, level: range) -> bool:
-        """Move a level up to its next record, which needs no turn; return whether it has moved."""
+        """Move a level's cursor past control entries and holes, and return whether it has moved."""
         before = self._position(partition, level)
         self._take_turn(partition, level, room=0)
         if has_moved := self._position(partition, level) > before:

@@ -12,9 +12,9 @@ from streamlog.model.redaction import REDACTED, is_secret_name, redact_urls
 from streamlog.v1.queue_service_pb2 import DescribeQueueResponse
 
 _SNS_FILTER: Final = ".FilterPolicy"
-"""The SQS gateway applies these labels for each publisher, so they must arrive unchanged."""
+"""The suffix of the labels that hold SNS filter policies. The SQS gateway needs them unredacted."""
 _OF_GATEWAY: Final = ("tag.", "attribute.", "subscription.", "owner.", "delivered.")
-"""The SQS gateway reads labels with these prefixes, so their names alone do not hide them."""
+"""The prefixes of the labels that the SQS gateway reads. A secret-looking name does not hide these."""
 
 
 def may_change(view: ClusterView, call: Call, queue: str) -> bool:

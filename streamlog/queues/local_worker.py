@@ -34,7 +34,7 @@ _LESSEE: Final = Lessee(DURATION_MS_MAX, session=LOCAL_ID, grace_ms=GRACE_MS)
 
 
 class LocalWorker(Receiver):
-    """Takes messages when it wants them, and so never waits in the line of receivers."""
+    """A worker at the queue's coordinator. It pulls messages, and never waits among the receivers."""
 
     consumer_id, has_session = LOCAL_ID, True
 
@@ -83,14 +83,14 @@ class LocalWorker(Receiver):
         return self._queue.open.has_offers()
 
     def appended(self, partition: PartitionId, end: int) -> None:
-        """Take note of a partition's new end, which the queue might learn only later."""
+        """Record a partition's new end, which the queue's readers might learn only later."""
         self._ends[partition] = max(end, self._ends.get(partition, 0))
 
     def _end(self, partition: PartitionId) -> int:
         return max(self._ends.get(partition, 0), self._intake.ends.get(partition, 0))
 
     async def lease(self, count: int) -> list[Delivered]:
-        """Lease up to `count` of the offered messages, and pass over those that were erased."""
+        """Lease up to `count` of the next messages, skipping any whose records were erased."""
         deliveries = self._workers.deliveries
         while True:
             dropped = deliveries.dropped
@@ -164,7 +164,7 @@ class LocalWorker(Receiver):
         return Lease(ids.start, held.messages[row].part(ids.start - row, 1), delivery, True)
 
     async def leased(self, receipt: bytes) -> Delivered | None:
-        """Return a message again, unless its lease has ended."""
+        """Read a leased message again. Return None if its lease has ended."""
         if (lease := self.lease_of(receipt)) is None:
             return None
         await self._topic_access.records([lease.message])  # A failure here keeps the lease.
@@ -183,7 +183,7 @@ class LocalWorker(Receiver):
         return is_held or bool(self._queue.open.counts[DELAYED])
 
     async def lease_these(self, ids: Sequence[int]) -> list[Delivered]:
-        """Lease those of these messages that are ready, up to about a mebibyte."""
+        """Lease the ready messages among these ids, up to about 1 MiB."""
         self.commits.check_running()
         if self.is_paused:  # A delayed message must not be overtaken.
             return []
@@ -192,7 +192,7 @@ class LocalWorker(Receiver):
         return await self._workers.deliveries.of(leases)
 
     async def claim(self, receipts: Sequence[bytes]) -> None:
-        """Keep leases that were granted before this worker was attached."""
+        """Take over leases that were granted before this worker was attached."""
         leases = leases_in(receipts, self._queue.head.queue_id)
         if self._workers.inheritance.is_open:
             await self._workers.inheritance.read_for(leases)
@@ -239,7 +239,7 @@ class LocalWorker(Receiver):
         return min([*offsets, *self._queue.cursors.get(partition, (0,))])
 
     def waiting_rows(self) -> list[tuple[Message, tuple[int, ...]]]:
-        """Return where the waiting messages are.
+        """Return the ready and delayed rows, and one row for each partition's unread offsets.
 
         A row of unread offsets comes with the offset that each priority has reached.
         """

@@ -1,4 +1,4 @@
-"""Finds the queues that a change of the cluster's metadata concerns, without asking each queue.
+"""Finds the queues that are affected by a change of the cluster's metadata, without asking each one.
 
 Only the topics that have changed are looked at. Queues that read the same topic share one comparison
 of its old and new description.
@@ -15,14 +15,14 @@ from streamlog.queues.topic_access import TopicAccess
 
 
 class Watched(Enum):
-    """The subjects that are not topics."""
+    """The subjects that can be watched besides topics: the ACLs, or any change at all."""
 
     POLICY = auto()
     EVERYTHING = auto()
 
 
 Subject = str | int | Watched
-"""A name stands for that topic's description, and a topic id for whether that topic was deleted."""
+"""Something to watch. A name stands for that topic's description, and an id for its deletion."""
 Follower = Callable[[], None]
 
 _STALE: Final = object()
@@ -36,7 +36,7 @@ class _Entry:
 
 
 class MetadataWatch:
-    """The parts of the metadata on which the queues of one coordinator depend."""
+    """Notifies the queues of one coordinator when metadata that they depend on has changed."""
 
     def __init__(self, topic_access: TopicAccess) -> None:
         self._topic_access, self._view = topic_access, topic_access.view
@@ -45,7 +45,7 @@ class MetadataWatch:
         self._mark = self._view.topic_changes.mark
 
     def watch(self, follower: Follower, subjects: Iterable[Subject]) -> None:
-        """Replace the subjects of a follower, which has just seen their current values."""
+        """Replace the subjects that a callback watches. Its owner has just read their current values."""
         self.forget(follower)
         self._subjects[follower] = dict.fromkeys(subjects)
         for subject in self._subjects[follower]:
@@ -56,14 +56,14 @@ class MetadataWatch:
                 entry.seen = _STALE
 
     def forget(self, follower: Follower) -> None:
-        """Stop calling a follower."""
+        """Stop calling a callback."""
         for subject in self._subjects.pop(follower, ()):
             del (followers := self._entries[subject].followers)[follower]
             if not followers:
                 del self._entries[subject]
 
     def notify(self) -> None:
-        """Call each follower of which a subject has changed."""
+        """Call each callback that watches a subject that has changed."""
         concerned: dict[Follower, None] = {}
         changes = self._view.topic_changes
         changed, self._mark = changes.since(self._mark), changes.mark

@@ -84,14 +84,14 @@ class Queue:
         self._allowance = Allowance(queue, topic_access.view, node_limits)
         self._status = Status(queue, intake, self._dead_letters, topic_access.view)
         self._has_read: asyncio.Event | None = None
-        """The event exists only while a call may be waiting for the next read."""
+        """An event that is set by the next read. It exists only while a call may be waiting for that."""
         self._is_deleted = False
         self._told_trip_ms = -inf
         self.name = stored.head.name
         self.sessions = StoredSessions(stored, state_budget)
         self.staging = Staging(queue, stored)
         self.group: Group | None = None
-        """It is set if the queue is the consumer group of a Redis stream."""
+        """The queue's role as a Redis stream's consumer group, or None for an ordinary queue."""
         if queue.head.HasField("group"):
             self.group = Group(stored, queue, self.workers, intake, topic_access, self.staging)
 
@@ -135,7 +135,7 @@ class Queue:
             await self._tasks.stop()
 
     def follow_topics(self) -> None:
-        """Follow a change of the definition, or of the cluster's topics or permissions."""
+        """Update the queue after its definition, or the cluster's topics or ACLs, have changed."""
         if self._commits.has_ended:
             return
         if self.group and self._topic_access.is_deleted(self.group.topic_id):
@@ -155,20 +155,20 @@ class Queue:
         return LocalWorker(self._queue, self.workers, self._intake, self._topic_access, wake)
 
     async def messages_of(self, receipts: Sequence[bytes]) -> list[range]:
-        """Return the ids of the messages that have these receipts. Those of a former queue have none."""
+        """Return the ids of the messages with these receipts, ignoring the receipts of a former queue."""
         leases = leases_in(receipts, self._queue.head.queue_id)
         if self.workers.inheritance.is_open:
             await self.workers.inheritance.read_for(leases)
         return [ids for ids, _ in leases if ids.start != NO_ID]
 
     def acknowledge(self, ids: Iterable[range]) -> None:
-        """Close messages, whoever has them now. The caller commits that."""
+        """Close messages, whichever worker has them now. The caller commits the change."""
         self._queue.counted["acknowledged"] += sum(map(self._queue.drop_messages, ids))
 
     # Calls of operators.
 
     async def alter(self, request: pb.AlterQueueRequest, caller: Owner) -> pb.AlterQueueResponse:
-        """Change the definition. The caller has the permissions that the new one needs."""
+        """Change the definition. The caller's permissions for the new one must have been checked."""
         before = self._queue.definition
         after = altered(before, request)
         if self.group:
@@ -242,7 +242,7 @@ class Queue:
         return response
 
     async def describe(self, request: pb.DescribeQueueRequest) -> pb.DescribeQueueResponse:
-        """Describe the queue. Unless it is asked from memory, catch up and commit first."""
+        """Describe the queue. Unless the request has `from_memory`, catch up and commit first."""
         if not request.from_memory:
             await self.catch_up()
         resolved = await self._redrive.describe() if request.with_resolved else None
@@ -259,7 +259,7 @@ class Queue:
         return described
 
     async def catch_up(self) -> None:
-        """Read what is readable now, as far as there is room, for at most CATCH_UP_S."""
+        """Read the topics up to their current ends, as far as there is room, for at most CATCH_UP_S."""
         with suppress(TimeoutError, StreamlogError):
             async with asyncio.timeout(CATCH_UP_S):
                 bounds = await bounds_of(self._topic_access, self.topics)
@@ -276,7 +276,7 @@ class Queue:
     # Rounds.
 
     async def _round(self) -> bool:
-        """Make the decisions that are due, and commit them if it is time. Return whether to go on."""
+        """Make the decisions that are due, and commit them if it is time. Return whether to continue."""
         if self._commits.defect is not None:
             raise self._commits.defect
         queue, now = self._queue, self._now()

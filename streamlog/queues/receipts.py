@@ -18,7 +18,7 @@ from streamlog.v1 import queue_service_pb2 as pb
 
 _RECEIPT: Final = struct.Struct(">QQQ")
 NO_ID: Final = -1
-"""It stands for the message of a receipt from another queue. No message has this id."""
+"""The message id that is decoded from another queue's receipt. No message has this id."""
 
 Leased = tuple[range, int]
 """The ids of consecutive messages, and the number of their lease."""
@@ -56,7 +56,7 @@ def leases_in(receipts: Sequence[bytes], own_queue_id: int) -> list[Leased]:
 def checked_settlements(
     settlements: Sequence[pb.Settlement], queue: Dispatcher
 ) -> list[tuple[Leased, pb.Settlement]]:
-    """Return the leases that the settlements name, each with its own. Raises INVALID_REQUEST."""
+    """Validate settlements, and pair each of their leases with its settlement. Raises INVALID_REQUEST."""
     count = sum([len(each.receipts) or 1 for each in settlements])
     check_range("the number of receipts", count, 1, SETTLE_RECEIPTS_MAX)
     found: list[tuple[Leased, pb.Settlement]] = []

@@ -16,10 +16,10 @@ ROUND_ROWS: Final = 2_000
 
 
 class Receiver(ABC):
-    """A Receive call or a Consume stream, as its queue sees it."""
+    """A worker that wants messages from a queue: a Receive call or a Consume stream."""
 
     credit = 0
-    """The number of messages that it accepts."""
+    """The number of messages that the receiver accepts."""
     consumer_id = 0
     """The id of its stream, or 0 for a call."""
     lease_ms: int | None = None
@@ -28,7 +28,7 @@ class Receiver(ABC):
     several_per_key = has_session = False
 
     def lessee(self, queue: Dispatcher) -> Lessee:
-        """Return the way in which it leases from this queue."""
+        """Return the options with which the receiver leases messages from this queue."""
         lease_ms = queue.config.lease_ms if self.lease_ms is None else self.lease_ms
         session = self.consumer_id if self.has_session else 0
         return Lessee(lease_ms, self.only, self.several_per_key, session)
@@ -38,7 +38,7 @@ class Receiver(ABC):
 
     @abstractmethod
     def take(self, leases: Sequence[Lease], lease_ms: int, now_ms: float) -> None:
-        """Accept leases, which may be none. The receiver has left the line, and may join it again."""
+        """Accept leases, which may be none. The receiver has stopped waiting, and may wait again."""
 
 
 class ServeResult(NamedTuple):
@@ -50,7 +50,7 @@ class ServeResult(NamedTuple):
 
 
 class Receivers:
-    """The line of one queue's receivers. They are served in the order in which they joined it."""
+    """The receivers that wait at one queue. They are served in order of arrival."""
 
     def __init__(self, dispatcher: Dispatcher) -> None:
         self._queue = dispatcher
@@ -59,13 +59,13 @@ class Receivers:
         """The waiting receivers that want an answer from the next round, even an empty one."""
 
     def join(self, receiver: Receiver, *, waits: bool = True) -> None:
-        """Put a receiver at the end of the line, unless it is in the line already."""
+        """Add a receiver at the end, unless it is already waiting."""
         self.waiting[receiver] = None
         if not waits:
             self._impatient[receiver] = None
 
     def leave(self, receiver: Receiver) -> None:
-        """Take a receiver out of the line, if it is there."""
+        """Remove a receiver, if it is waiting."""
         self.waiting.pop(receiver, None)
         self._impatient.pop(receiver, None)
 
@@ -75,7 +75,7 @@ class Receivers:
         return has_offers() and any(has_offers(each.only) for each in self.waiting)
 
     def serve(self, now: Now) -> ServeResult:
-        """Lease what can be leased. Return whether there was any, and whether more is left."""
+        """Lease messages to the waiting receivers in order, up to the limits of one round."""
         queue, messages, rows = self._queue, 0, 0
         for receiver in list(self.waiting) if queue.open.has_offers() else ():
             if messages >= ROUND_MESSAGES or rows >= ROUND_ROWS:

@@ -18,13 +18,13 @@ from streamlog.queues.intake import Intake
 from streamlog.queues.workers import Workers
 
 GRACE_MS: Final = 3_000
-"""How long the next coordinator keeps the leases. It exceeds the time that a reservation is used."""
+"""How long the next coordinator keeps the local worker's leases. It exceeds a reservation's window."""
 _UNKNOWN: Final = 0
-"""This stands for the recipients of a coordinator that has not listed them. It never reports."""
+"""A placeholder for the recipients of a coordinator that has not listed them. It never reports."""
 
 
 class Recipients:
-    """The recipients of one queue. Each is known by the random id of its process, its *member*."""
+    """The nodes that may hold a queue's messages. Each is known by its *member*, a random process id."""
 
     def __init__(self, queue: Dispatcher, workers: Workers, intake: Intake) -> None:
         """Begin to wait for the former coordinator's recipients, if they may hold any messages."""
@@ -66,7 +66,7 @@ class Recipients:
             self._workers.commits.soon()
 
     def report(self, member: int) -> None:
-        """Take note that a node has claimed all that it holds, and ignores the former coordinator."""
+        """Record that a node has claimed all its messages, and now ignores the former coordinator."""
         if member in self._awaited:
             self._awaited.remove(member)
             if not self._awaited:

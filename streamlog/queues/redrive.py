@@ -28,11 +28,11 @@ from streamlog.v1.record_pb2 import Record
 RANGES_MAX: Final = 10_000
 """The most ranges of resolved offsets that one queue stores."""
 LOADS_MAX: Final = 16
-"""A call accepts no further dead letters after this many reads of the topic."""
+"""The most reads of the dead-letter topic for one call. Further dead letters wait for the next call."""
 
 
 class Redrive:
-    """Resolves the dead letters of one queue. The caller must commit before it responds."""
+    """Redrives or purges the dead letters of one queue. The caller must commit before it responds."""
 
     def __init__(
         self, dispatcher: Dispatcher, topic_access: TopicAccess, now: Callable[[], Now]
@@ -73,7 +73,7 @@ class Redrive:
         return told
 
     async def resolve(self, request: pb.ResolveDeadLettersRequest) -> pb.ResolveDeadLettersResponse:
-        """Resolve as many of the dead letters as fit. A refused request changes nothing."""
+        """Redrive or purge as many of the dead letters as fit. A refused request changes nothing."""
         queue, at = self._queue, self._partition_of(request)
         start, messages = await self._read(at, request)
         bounds = list(queue.resolved.get(at, Resolved()).bounds)
@@ -140,7 +140,7 @@ class Redrive:
         record = records[offset - batch.header.base_offset] if batch and records else Record()
         if batch is None or (origin := _origin(record, request.queue)) is None:
             raise _invalid(f"{place} is not a dead letter of queue {request.queue}")
-        # Its workers have shown only that they may read the topics that are bound.
+        # The queue's workers were checked only for permission to read the bound topics.
         if request.redrive and origin.topic not in self._queue.topics:
             raise _invalid(
                 f"{place} came from topic {origin.topic!r}, which queue {request.queue} does not"

@@ -24,7 +24,7 @@ STEP_MESSAGES: Final = 2_000
 
 
 def run_of(at: PartitionId, offset: int, batch: Batch, records: Sequence[Record]) -> Message | None:
-    """Return a run for these records, or None if one expires or is unlike the others."""
+    """Return a run for these records, or None if one expires or differs too much in size or time."""
     largest, times_ms = max(map(Record.ByteSize, records)), batch.timestamps_ms(records)
     if (
         largest > 2 * batch.header.uncompressed_bytes // len(batch.records) + RUN_SIZE_MARGIN
@@ -77,7 +77,7 @@ def priority_of(record: Record) -> int:
 
 
 def numbered(parts: Sequence[Stored]) -> Iterator[tuple[int, tuple[Record, int]]]:
-    """Yield each stored record of a row with its timestamp, after its index in the row."""
+    """Yield the index in its row of each stored record, with the record and its timestamp."""
     for skipped, records, timestamps_ms in parts:
         yield from enumerate(zip(records, timestamps_ms, strict=True), skipped)
 
@@ -101,7 +101,10 @@ def messages_of_keys(
     key_hashes: Container[int],
     filters: Sequence[RecordFilter],
 ) -> tuple[int, list[Message]]:
-    """Return the offset at which the cached records end, and those of them that have these keys."""
+    """Scan cached records for these keys.
+
+    Return the offset where the scan ended, and the messages found.
+    """
     offset, found = offsets.start, list[Message]()
     while offset < offsets.stop and (batch := topic_access.cached(at, offset)):
         base = batch.header.base_offset
@@ -116,7 +119,7 @@ def messages_of_keys(
 
 
 async def describe_some(queue: Dispatcher, topic_access: TopicAccess) -> None:
-    """Turn some runs into single messages with keys and priorities. Raises StreamlogError."""
+    """Split some runs into single messages with keys and priorities. Raises StreamlogError."""
     rows, left = {}, STEP_MESSAGES
     for id_ in queue.open.runs:
         rows[id_] = queue.open.messages[id_]

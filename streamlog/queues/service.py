@@ -70,7 +70,7 @@ _ABOUT_LEADERSHIP: Final = (Reason.NOT_LEADER, Reason.LEADER_NOT_AVAILABLE, Reas
 class _Method(NamedTuple):
     request: type[Message]
     answer: Callable[[Queue, Any, Owner], Awaitable[Message]] | None
-    """It is None for CreateQueue, which has no queue yet."""
+    """The function that answers the call. It is None for CreateQueue, which has no queue yet."""
     reads_topics: bool = False
     defines: bool = False
     """Whether the method sets the definition, and so may make its caller the owner."""
@@ -106,7 +106,7 @@ class QueueService(Forwarding[QueueCoordinator]):
     """Forwards calls to each queue's coordinator, and answers those forwarded to this node."""
 
     check_unowned: Callable[[str], None]
-    """Refuses a queue that the messaging core manages. The core sets this before the node serves."""
+    """A function that refuses a queue which the messaging core manages. The core sets it at start-up."""
 
     def __init__(
         self,
@@ -183,7 +183,7 @@ class QueueService(Forwarding[QueueCoordinator]):
             self._topics[queue] = topics
 
     async def _release(self, to: PartitionId, queue: str, topics: list[str], sent: bytes) -> None:
-        """Return the messages of a response that its caller may not get. Otherwise they time out."""
+        """Release the messages of a response that its caller may not get, before they time out."""
         if receipts := [each.receipt for each in parse(pb.ReceiveResponse, sent).messages]:
             how = pb.Settlement(receipts=receipts, disposition=pb.DISPOSITION_RELEASE)
             request = pb.SettleRequest(queue=queue, settlements=[how]).SerializeToString()

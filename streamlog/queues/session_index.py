@@ -1,4 +1,4 @@
-"""Knows the message session of each open message of a queue.
+"""Indexes the open messages of a queue by their message session.
 
 The index has only ids. A message that waits for its session's holder stays READY in the queue, so
 it counts no delivery and its body stays in the log. A new coordinator reads the open messages again.
@@ -38,7 +38,7 @@ class _Line:
 
 
 class SessionIndex:
-    """Follows a queue's open messages, and has the queue read ahead as far as max.open allows."""
+    """An index of a queue's open messages by session. The queue then reads ahead up to max.open."""
 
     def __init__(
         self,

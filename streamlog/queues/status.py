@@ -18,11 +18,14 @@ from streamlog.v1 import queue_service_pb2 as pb
 PROBLEMS_MAX: Final = 5
 STUCK_ATTEMPTS: Final = 3
 PERCENT_MAX: Final = 1_000_000
-"""Producers choose the timestamps, so a message can be of any age."""
+"""The highest retention percentage that is reported.
+
+Producers' timestamps can make it arbitrarily high.
+"""
 
 
 class Status:
-    """Reads the parts of one queue, and changes none of them."""
+    """Builds the description of one queue from its parts, without changing them."""
 
     def __init__(
         self, dispatcher: Dispatcher, intake: Intake, dead_letters: DeadLetters, view: ClusterView
@@ -92,7 +95,7 @@ class Status:
         yield from self._intake.problems.values()
 
     def _stuck_key(self) -> str:
-        """Name a message that keeps failing while so many wait behind it that some are postponed."""
+        """Describe a message that keeps failing while later messages of its key are postponed, if any."""
         held = self._queue.open
         for id_ in (*held.by_phase[DELAYED], *held.by_phase[LEASED]):
             message, attempts = held.messages[id_], held.delivery(id_).attempts
@@ -126,7 +129,10 @@ class Status:
         )
 
     def _retention_used_percent(self, now: Now) -> int:
-        """Return the highest share over the partitions, taking their records to be of equal size."""
+        """Return how close retention is to deleting an unfinished message, in the worst partition.
+
+        The records of a partition are assumed to be of equal size.
+        """
         queue, intake, percent = self._queue, self._intake, 0
         as_of = queue.head.revision, queue.head.next_message_id, queue.open.count
         if self._oldest_as_of != as_of:

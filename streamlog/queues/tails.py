@@ -4,11 +4,11 @@ A new record is offered only to the queues whose filters it passes, and an index
 others learn later how far the records that did not concern them reach. The cost of a record
 therefore does not depend on the number of queues that it does not match.
 
-A queue that has room reads the record at once, in the tail's task, and its reader sleeps on. The
+A queue that has room reads the record at once, in the tail's task, and its reader keeps waiting. The
 reader is woken only if it has to wait for room or to read elsewhere.
 
-Invariant: no record between a sleeper's offset and its tail's offset passes the sleeper's filters,
-and none of those offsets is a control entry or a hole.
+Invariant: no record between a waiting reader's offset and its tail's offset passes that reader's
+filters, and none of those offsets is a control entry or a hole.
 """
 
 from __future__ import annotations
@@ -37,37 +37,39 @@ class Sleeper:
     start: int
     """The start of the log as the reader knows it. A later start wakes the reader."""
     filters: Sequence[RecordFilter]
-    """The filters of which a record must pass one. If there are none, every record wakes it."""
+    """The filters of which a record must pass one. If there are none, every record wakes the reader."""
     skip: Callable[[int, int], None]
-    """It is called with the start and the end of a range of records that did not concern it."""
+    """A callback that gets the start and the end of a range of records that passed no filter."""
     read: Callable[[int, tuple[int, int]], int]
-    """It is called with an offset whose batch is cached, and with the bounds of the log.
+    """A callback that gets an offset whose batch is cached, and the bounds of the log.
 
     It reads as far as it can without waiting, and returns the offset that it has reached.
     """
     woken: asyncio.Future[tuple[int, int] | StreamlogError | None]
-    """The result is the start and the end of the log, or the error of reading it, if either is new."""
+    """The future that ends the wait. Its result is the log's new bounds, a read error, or None."""
 
 
 @dataclass(slots=True)
 class _Tail:
+    """A node's shared read at the end of one partition, with the readers that wait there."""
+
     offset: int
     start: int
     sleepers: dict[Sleeper, None] = field(default_factory=dict)
     index: FilterIndex[Sleeper] | None = None
-    """It is None until a sleeper with filters joins."""
+    """The index of the readers' filters. It is None until a reader with filters joins."""
     reading: asyncio.Task[None] | None = None
 
 
 class Tails:
-    """The ends of the partitions at which readers on this node sleep."""
+    """Waits at the end of each partition once, on behalf of all readers on this node."""
 
     def __init__(self, topic_access: TopicAccess) -> None:
         self._topic_access = topic_access
         self._tails: dict[PartitionId, _Tail] = {}
 
     def join(self, sleeper: Sleeper) -> bool:
-        """Add a sleeper, which the caller must later `wake` or `leave`.
+        """Add a waiting reader, which the caller must later `wake` or `leave`.
 
         Return False if the tail has passed its offset or its start. It must then read by itself.
         """
@@ -86,19 +88,19 @@ class Tails:
         return True
 
     def has_skipped(self, sleeper: Sleeper) -> bool:
-        """Return whether records have passed a sleeper by."""
+        """Return whether the tail has moved past records that the reader's filters left out."""
         tail = self._tails.get(sleeper.partition)
         return tail is not None and tail.offset > sleeper.offset
 
     def wake(self, sleeper: Sleeper, news: tuple[int, int] | StreamlogError | None = None) -> None:
-        """Let a sleeper skip what did not concern it, and end its wait."""
+        """End a reader's wait, after letting it skip the records that its filters left out."""
         if (tail := self.leave(sleeper)) is None or sleeper.woken.done():
             return
         _skip(sleeper, tail.offset)
         sleeper.woken.set_result(news)
 
     def leave(self, sleeper: Sleeper) -> _Tail | None:
-        """Remove a sleeper, and return its tail, or None if it had left already."""
+        """Remove a reader, and return its tail, or None if it had left already."""
         tail = self._tails.get(sleeper.partition)
         if tail is None or sleeper not in tail.sleepers:
             return None
@@ -117,7 +119,8 @@ class Tails:
             try:
                 bounds = await self._topic_access.load(partition, tail.offset, tail.start)
             except StreamlogError as error:
-                error.__traceback__ = None  # It leads to the sleepers, so they would form a cycle.
+                # The traceback refers to the readers, which would form a cycle.
+                error.__traceback__ = None
                 for sleeper in list(tail.sleepers):
                     self.wake(sleeper, error)
                 return
@@ -147,7 +150,7 @@ def _skip(sleeper: Sleeper, end: int) -> None:
 
 
 def _concerned(tail: _Tail, batch: Batch, end: int) -> list[Sleeper]:
-    """Return the sleepers that must read the batch up to `end`.
+    """Return the readers that must read the batch up to `end`.
 
     Control entries and holes concern all of them, so that none counts those as filtered records.
     """

@@ -59,7 +59,7 @@ from streamlog.v1.record_pb2 import Record
 
 CACHE_BYTES: Final = 64 << 20
 CACHE_S: Final = 60.0
-"""The cache is emptied this often, so that erased records leave it even if nobody says so."""
+"""How often the cache is emptied, so that erased records leave it even without an explicit eviction."""
 READ_BYTES: Final = 128 << 10
 DECODED_BYTES: Final = 1 << 20
 """The most bytes that one read decodes. Its first batch may exceed this."""
@@ -69,6 +69,7 @@ PIECE_RECORDS: Final = 250
 """The most records in one piece of a sparse batch."""
 FENCED_PRODUCERS_MAX: Final = 10_000
 OWN_TRANSACTION_S: Final = 1.0
+"""How long a read of a log's bounds waits for a transaction that a node runs itself."""
 _STORED_BEFORE: Final = (Reason.DUPLICATE_SEQUENCE, Reason.PRODUCER_FENCED)
 
 
@@ -119,7 +120,7 @@ class Batch(NamedTuple):
 
 
 class Stored(NamedTuple):
-    """Consecutive records of a row that its topic still has."""
+    """Consecutive records of a queue's row that still exist in their topic."""
 
     skipped: int
     """The number of the row's messages that come before the first of these records."""
@@ -134,7 +135,7 @@ class TopicAccess:
     """
 
     admit: Callable[[Partition, AppendRequest], Awaitable[None]]
-    """It opens a request's transaction in a partition. `streamlog.transactions` sets it."""
+    """A function that opens a request's transaction in a partition. `streamlog.transactions` sets it."""
 
     def __init__(self, data: DataPlane, cluster: Cluster) -> None:
         self._data, self._cluster = data, cluster
@@ -167,7 +168,7 @@ class TopicAccess:
         )
 
     async def check_schemas(self, topic: Topic, records: Sequence[Record], which: str) -> None:
-        """Raise StreamlogError if a record, which the message calls `which`, fails the validation."""
+        """Raise StreamlogError if a record fails its topic's schemas. `which` names it in the error."""
         if topic.config.validates_schemas:
             refusals = await self._data.appender.schemas.refusals(topic, records, which)
             if refusals:
@@ -190,7 +191,7 @@ class TopicAccess:
             self._evict(place)
 
     def evict_topic(self, topic_id: int) -> None:
-        """Remove a topic's batches from the cache, and distrust the reads that are under way."""
+        """Remove a topic's batches from the cache, and make reads in progress repeat themselves."""
         self._evictions = {t: n for t, n in self._evictions.items() if not self.is_deleted(t)}
         self._evictions[topic_id] = self._evictions.get(topic_id, 0) + 1
         for place in list(self._places.irange((topic_id, 0, 0), (topic_id, 1 << 64, 0))):
@@ -217,7 +218,7 @@ class TopicAccess:
     async def load(
         self, partition: PartitionId, offset: int, known_start: int | None = None
     ) -> tuple[int, int]:
-        """Wait until the log reaches the offset, and return the log's start and end.
+        """Wait until the log reaches an offset, cache its batch, and return the log's start and end.
 
         The wait also ends when the log starts above `known_start`. If the offset is within the
         returned bounds, `cached` returns its batch until the caller next awaits.
@@ -225,7 +226,8 @@ class TopicAccess:
         heard, evictions = self._recoveries_heard, self._evictions.get(partition[0])
         request = ReadRequest(offset=offset, known_start=known_start)
         read = await self._read(partition, request)
-        if evictions != self._evictions.get(partition[0]):  # It may be older than an erasure.
+        if evictions != self._evictions.get(partition[0]):
+            # The response may be older than an erasure.
             read = await self._read(partition, request)
         if self._expiry is None:
             self._expiry = asyncio.get_running_loop().call_later(CACHE_S, self._expire)
@@ -308,11 +310,14 @@ class TopicAccess:
         return (await self.send((fenced_append.topic_id, fenced_append.partition), request)).end
 
     async def send(self, to: PartitionId, request: AppendRequest) -> AppendResponse:
-        """Store a batch once, and return where. This may change the request's records."""
+        """Store a batch once, and return its position. This may change the request's records."""
         return await self._calls.call(to, "Append", request, AppendResponse)
 
     async def place(self, to: PartitionId, request: AppendRequest) -> AppendResponse:
-        """Do what `send` does, but fail unless the response has the batch's offset and time."""
+        """Store a batch once, and return its offset and time.
+
+        Raise a retriable error if they are unknown.
+        """
         if not (stored := await self.send(to, request)).HasField("base_offset"):
             raise unavailable("the partition's leader is changing")
         return stored
@@ -468,7 +473,7 @@ def _response(partition: Partition, end: Offset, frames: bytes = b"") -> ReadRes
 
 
 async def _until_committed(partition: Partition, end: Offset) -> None:
-    """Wait a while for the nodes' own transactions that hold readers up below an offset.
+    """Wait briefly for the nodes' own transactions that block readers below an offset.
 
     Such a transaction ends within milliseconds, unless something has failed. Meanwhile it would hide
     messages of other clients that are confirmed already.
@@ -485,7 +490,7 @@ async def _until_committed(partition: Partition, end: Offset) -> None:
 
 
 async def _until_readable(partition: Partition, request: ReadRequest) -> bool:
-    """Wait for the requested offset. Return False if the log's start is news to the caller first."""
+    """Wait for the requested offset. Return False if the log's start first passes `known_start`."""
     offset = Offset(request.offset)
 
     def is_readable() -> bool:

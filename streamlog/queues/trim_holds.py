@@ -14,11 +14,11 @@ from typing import Final
 HOLD_S: Final = 60.0
 """A hold that is not renewed ends after this time."""
 HOLDS_MAX: Final = 16
-"""A further hold displaces the one that was renewed longest ago."""
+"""The most holds at a time. A further one displaces the hold that was renewed longest ago."""
 
 
 class TrimHolds:
-    """The holds on the queues that one node coordinates."""
+    """The holds by which backups delay the trims of the queues that one node coordinates."""
 
     def __init__(self) -> None:
         self._holds: dict[int, tuple[asyncio.Event, asyncio.TimerHandle]] = {}

@@ -47,7 +47,7 @@ class Table(ABC, Generic[Operand, Target]):
 
 
 class Equal(Table[bytes, Target]):
-    """One of the values must equal the operand."""
+    """Conditions that hold if one of the values equals the operand."""
 
     __slots__ = ()
 
@@ -56,7 +56,7 @@ class Equal(Table[bytes, Target]):
 
 
 class Prefix(Table[bytes, Target]):
-    """One of the values must start with the operand. Only the lengths in use are looked up."""
+    """Conditions that hold if a value starts with the operand. Only the lengths in use are looked up."""
 
     __slots__ = ("_lengths",)
 
@@ -78,7 +78,7 @@ class Prefix(Table[bytes, Target]):
 
 
 class NotEqual(Equal[Target]):
-    """No value may equal the operand."""
+    """Conditions that hold if no value equals the operand."""
 
     __slots__ = ()
 
@@ -87,7 +87,7 @@ class NotEqual(Equal[Target]):
 
 
 class NotPrefix(Prefix[Target]):
-    """No value may start with the operand."""
+    """Conditions that hold if no value starts with the operand."""
 
     __slots__ = ()
 
@@ -114,7 +114,7 @@ class _SortedRanges:
 
 
 class Within(Table[Bounds, Target]):
-    """One of the values must be a number in the range.
+    """Conditions that hold if one of the values is a number in the operand's range.
 
     This is an interval tree that needs no balancing. Numbers are ranked as 64-bit integers, and a
     range belongs to the smallest aligned block of ranks that contains it. It therefore spans the
@@ -160,7 +160,7 @@ class Within(Table[Bounds, Target]):
 
 
 class Outside(Table[Bounds, Target]):
-    """No value may be a number in the range. A look-up considers only the first number."""
+    """Conditions that hold if no value is a number in the range. Only the first number is considered."""
 
     __slots__ = ("_ranges",)
 
@@ -206,6 +206,7 @@ def _rank(number: float) -> int:
 
 
 def _block_of(bounds: Bounds) -> tuple[int, int]:
+    """Return the smallest aligned block of ranks around a range, as its varying bits and its prefix."""
     least, most = map(_rank, bounds)
     bits = (least ^ most).bit_length()
     return bits, least >> bits

@@ -35,7 +35,7 @@ from streamlog.queues.topic_access import TopicAccess
 from streamlog.v1 import queue_service_pb2 as pb
 
 RECEIVERS_MAX: Final = 10_000
-"""The calls and streams that may wait at one queue. Their users divide this limit."""
+"""The most calls and streams that may wait at one queue. Their users divide this limit."""
 
 
 class _Call(Receiver):
@@ -55,7 +55,7 @@ class _Call(Receiver):
 
 
 class Workers:
-    """The calls and streams of one queue's workers."""
+    """Serves the Receive calls, Consume streams and settlements of one queue's workers."""
 
     def __init__(
         self,
@@ -248,7 +248,10 @@ class Workers:
     # Methods for the queue's rounds.
 
     def serve(self, now: Now) -> bool:
-        """Lease what can be leased, and return whether there was any. It must be committed now."""
+        """Lease messages to the waiting receivers.
+
+        Return whether any were leased, which needs a commit.
+        """
         self._is_serving = True
         has_leased, has_more = self.receivers.serve(now)
         self._is_serving = False
@@ -259,9 +262,9 @@ class Workers:
         return has_leased
 
     def offer(self) -> None:
-        """Deliver what needs no commit now, and leave the rest to the next round."""
+        """Deliver the messages that need no commit, and leave the others to the next round."""
         if self._consumers and not (self.commits.has_ended or self._is_serving):
-            self._is_serving = True  # A receiver that is served may join the line again.
+            self._is_serving = True  # A receiver that is served may wait again at once.
             self.receivers.serve_early(self.moment())
             self._is_serving = False
         if self._wake_local:
@@ -270,7 +273,7 @@ class Workers:
             self.commits.wake()
 
     def needs_round(self) -> bool:
-        """Return whether anything is left that cannot wait for the round of a planned commit."""
+        """Return whether there is work that cannot wait for the round of an already planned commit."""
         held = self._queue.open
         return (
             (held.has_offers() and (bool(self.receivers.waiting) or not self._wake_local))

@@ -28,7 +28,10 @@ _METHOD: Final = "AcknowledgeTogether"
 
 
 class Acknowledgements(Forwarding[QueueCoordinator]):
-    """Reaches the queues from any node, and is their `Participant`. It checks no permissions."""
+    """Sends transactional acknowledgements to queues from any node, and applies markers to them.
+
+    It is the `Participant` for `__queues`, and checks no permissions.
+    """
 
     def __init__(
         self, view: ClusterView, calls: LeaderCalls, queues: QueueCoordinators, own: OwnTransactions
@@ -38,7 +41,7 @@ class Acknowledgements(Forwarding[QueueCoordinator]):
         calls.register(_METHOD, pb.AcknowledgeRequest, self._serve)
 
     async def send(self, request: pb.AcknowledgeRequest) -> pb.AcknowledgeResponse:
-        """Make one attempt, which may be repeated. Raises StreamlogError."""
+        """Send acknowledgements to their queue once. The call may be repeated. Raises StreamlogError."""
         to = await self._partition_of(request.queue)
         return await self._calls.call(to, _METHOD, request, pb.AcknowledgeResponse)
 

@@ -1,4 +1,4 @@
-"""Implements TransactionAdminService. Any node accepts a call, and asks the others what it needs."""
+"""Implements TransactionAdminService. Any node accepts a call, and gathers the answer from the others."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ class TransactionAdminService:
     async def list_page(
         self, call: Call, request: pb.ListTransactionsRequest
     ) -> pb.ListTransactionsResponse:
-        """Return a page of transactions. A cluster that has never had any stays unchanged."""
+        """Return a page of transactions. This does not create `__transactions` if it is missing."""
         size, response = page_size(request.page_size, PAGE_SIZE_MAX), pb.ListTransactionsResponse()
         token = decode_token(request.page_token, "ListTransactions") or "0/0/"
         if (start := _TOKEN.fullmatch(token)) is None:
@@ -93,7 +93,7 @@ class TransactionAdminService:
     async def abort(
         self, call: Call, request: pb.AbortTransactionRequest
     ) -> pb.AbortTransactionResponse:
-        """Abort the running transaction, and end the lost ones.
+        """Abort an id's running transaction, and end any that its coordinator has lost.
 
         Raises UNKNOWN_TRANSACTIONAL_ID, or INVALID_TRANSACTION_STATE if it is being committed.
         """
@@ -181,6 +181,7 @@ class TransactionAdminService:
     def _member(
         self, owner: Owner | None, at: PartitionId, group: str, first_offset: int | None
     ) -> pb.TransactionMember:
+        """Describe a transaction's partition or group, without a name that the caller may not see."""
         hidden = partial(lacking, self._view, owner, Operation.DESCRIBE)
         if group:
             return pb.TransactionMember(group="" if hidden(ResourceType.GROUP, group) else group)

@@ -1,6 +1,6 @@
 """The coordinator of the transactional ids in one partition of `__transactions`.
 
-While it leads, each active transaction has a task that sees it through. The task aborts the
+While it leads, each active transaction has a task that drives it to its end. The task aborts the
 transaction at its timeout, has its markers sent once the outcome is committed, and records that they
 are stored. A new leader starts such tasks from the state, so any step may happen twice.
 """
@@ -42,7 +42,7 @@ from streamlog.transactions.state import Entry, Phase, Producer, Record, State
 MARKER_WAIT_S: Final = 2.0
 """How long a request waits for the markers of its id's last transaction."""
 COMPLETE_AFTER_S: Final = 0.05
-"""If the id's next transaction begins within this time, its record replaces the Complete."""
+"""The delay before a Complete is written. If the next transaction begins sooner, none is needed."""
 RETRY_S: Final = 0.2
 EXPIRE_CHECK_MS: Final = 600_000
 EXPIRED_AT_ONCE: Final = 500
@@ -57,12 +57,12 @@ class Counters:
     committed: int = 0
     aborted: int = 0
     timed_out: int = 0
-    """These are counted as aborted too."""
+    """The transactions that a timeout or an operator has aborted. They also count in `aborted`."""
 
 
 @dataclass(slots=True)
 class _Active:
-    """What a leader keeps in memory about a transaction that is running or ending."""
+    """The in-memory state that a leader keeps for a transaction that is running or ending."""
 
     serial: int
     is_decided: asyncio.Event = field(default_factory=asyncio.Event)
@@ -70,7 +70,7 @@ class _Active:
     task: asyncio.Task[None] | None = None
 
     def finish(self) -> None:
-        """End the task, and let the waiting requests go on."""
+        """Cancel the transaction's task, and let the waiting requests continue."""
         self.is_marked.set()
         if self.task is not None:
             self.task.cancel()
@@ -117,7 +117,7 @@ class TransactionCoordinator(Coordinator[State, Command, Record, _Leading]):
     async def init(
         self, name: str, timeout_ms: int, user: str, resumes: Producer | None = None
     ) -> Producer:
-        """Give an instance the id, and return once its earlier transaction has ended everywhere."""
+        """Give a transactional id to a new producer instance, once its last transaction has ended."""
         if name.startswith(OWN_TRANSACTIONS):
             why = (
                 f"transactional ids that begin with {OWN_TRANSACTIONS!r} are reserved for the nodes"
@@ -135,7 +135,7 @@ class TransactionCoordinator(Coordinator[State, Command, Record, _Leading]):
     async def take_over(
         self, name: str, timeout_ms: int, user: str = "", resumes: Producer | None = None
     ) -> Producer:
-        """Do what `init` does, without the rules that apply to clients."""
+        """Give a transactional id to a new instance, without the checks that `init` makes."""
         await self._require_marked(name)  # Otherwise each retry would use up another epoch.
         entry = cast(
             "Entry", await self._run(Init(name, self._now_ms(), timeout_ms, user, resumes))
@@ -151,7 +151,7 @@ class TransactionCoordinator(Coordinator[State, Command, Record, _Leading]):
         groups: Sequence[str],
         connected_ms: float | None = None,
     ) -> int:
-        """Add to the producer's transaction, which begins if necessary, and return its serial.
+        """Add partitions and groups to a transaction, which begins if necessary. Return its serial.
 
         `connected_ms` is the monotonic time at which the producer opened its connection.
         """
@@ -172,11 +172,12 @@ class TransactionCoordinator(Coordinator[State, Command, Record, _Leading]):
         groups: Sequence[str],
         marked_serial: int,
     ) -> int:
-        """Return the serial of the producer's transaction if these have yet to get its marker.
+        """Return the serial of the producer's open transaction if it has these partitions and groups.
 
         A deposed coordinator's state could let a transaction begin after its marker, so a majority
-        must confirm that state. This is unnecessary if the asker knows that its latest marker was
-        that of an earlier transaction. It then gives that one's `marked_serial`, and otherwise 0.
+        must confirm that state. This is unnecessary if the caller knows that its latest marker
+        belonged to an earlier transaction. It then passes that transaction's serial as
+        `marked_serial`, and otherwise 0.
         """
 
         def serial_in(entry: Entry | None) -> int:
@@ -196,7 +197,7 @@ class TransactionCoordinator(Coordinator[State, Command, Record, _Leading]):
     async def end(
         self, name: str, producer: Producer, *, commit: bool, new_epoch: bool
     ) -> Producer:
-        """Commit or abort, and return the instance's next epoch.
+        """Commit or abort a transaction, and return the producer id and epoch with which to continue.
 
         Unless a partition is slow, readers see the outcome by the time this returns.
         """
@@ -277,7 +278,8 @@ class TransactionCoordinator(Coordinator[State, Command, Record, _Leading]):
             if entry.phase.is_active:
                 elapsed_ms = max(0, self._now_ms() - entry.began_at_ms)
                 self._track(leading, entry, entry.timeout_ms - elapsed_ms)
-            if entry.writer == entry.producer:  # It may have added on a connection to another node.
+            if entry.writer == entry.producer:
+                # The producer may have added to its transaction on a connection to another node.
                 leading.connected_ms[entry.transactional_id] = self._clock.monotonic_ms()
         return leading
 
@@ -298,9 +300,10 @@ class TransactionCoordinator(Coordinator[State, Command, Record, _Leading]):
     def task_failed(self, error: BaseException) -> None:
         report_failure(error)
 
-    # Seeing transactions through.
+    # Driving transactions to their end.
 
     def _track(self, leading: _Leading, entry: Entry, left_ms: float) -> None:
+        """Start an active transaction's task if it has none, and signal if its outcome is decided."""
         name = entry.transactional_id
         if (active := leading.active.get(name)) is None:
             active = leading.active[name] = _Active(entry.serial)
@@ -309,6 +312,7 @@ class TransactionCoordinator(Coordinator[State, Command, Record, _Leading]):
             active.is_decided.set()
 
     async def _see_through(self, name: str, active: _Active, left_ms: float) -> None:
+        """Abort a transaction at its timeout unless it has ended, send its markers, and complete it."""
         if not await _is_set_within(active.is_decided, left_ms / 1_000):
             await self._insist(Interrupt(name, self._now_ms(), active.serial))
             await active.is_decided.wait()
@@ -368,7 +372,7 @@ class TransactionCoordinator(Coordinator[State, Command, Record, _Leading]):
             return await self._run(replace(command, spare_id=await self._new_producer_id()))
 
     async def _until_marked(self, name: str) -> bool:
-        """Wait a while for the markers of an ending transaction. Return False if some are missing."""
+        """Wait briefly for the markers of an ending transaction. Return False if some are missing."""
         active = None if self._lead is None else self._lead.active.get(name)
         if active is None or not active.is_decided.is_set():
             return True

@@ -1,7 +1,8 @@
 """Finds out, for an operator, which transactions the cluster has and where they are open.
 
-Coordinators know the transactions that they will end. Partitions and consumer groups know those that
-are open in them. A transaction is *lost* where only the second is true, which takes a forced recovery.
+Coordinators know the transactions that they will end. Partitions and consumer groups know the
+transactions that are open in them, and each such record is an *opening*. A transaction is *lost* if
+it has an opening that its coordinator does not know, which only a forced recovery can cause.
 
 Invariant: an opening counts as lost only if it was seen both before and after its coordinator was
 asked. A transaction that begins or ends during the search is therefore never taken for a lost one.
@@ -39,7 +40,7 @@ from streamlog.v1.transaction_admin_service_pb2 import TransactionSummary
 OPENINGS_MAX: Final = 3_000
 """The most openings that one node reports. It keeps the oldest, so lost ones are not hidden for long."""
 ENTRIES_AT_ONCE: Final = 20
-"""The ids in one question to a coordinator. An entry may name 10,000 partitions."""
+"""The most transactional ids in one request to a coordinator. Each may name 10,000 partitions."""
 STEPS_AT_ONCE: Final = 200
 """The number of partitions or groups to visit before yielding to the event loop."""
 SEARCH_TIMEOUT_S: Final = 2.0
@@ -53,7 +54,7 @@ class Place(NamedTuple):
     producer_id: int
     serial: int
     partition: PartitionId
-    """For a group, this is the partition of its coordinator."""
+    """The partition. For a consumer group, it is the partition of the group's coordinator."""
     group: str
 
     def belongs_to(self, entry: Entry | None) -> bool:
@@ -63,11 +64,11 @@ class Place(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Found:
-    """The result of a search of the cluster."""
+    """The open and the lost transactions that a search of the cluster has found."""
 
     openings: Mapping[Place, pb.Opening]
     entries: Mapping[str, Entry]
-    """What the coordinators know about the ids that were asked for or found."""
+    """The coordinators' state of each transactional id that was requested or found."""
     lost: list[Place]
     unchecked: int
     """The number of partitions whose leaders did not answer."""
@@ -89,7 +90,7 @@ def summary_of(entry: Entry, now_ms: int) -> TransactionSummary:
 
 
 class Inspection(Forwarding[TransactionCoordinator]):
-    """Asks all coordinators and leaders, and answers such questions. Raises StreamlogError."""
+    """Searches the cluster for transactions, and answers other nodes' searches. Raises StreamlogError."""
 
     def __init__(
         self,
@@ -142,7 +143,7 @@ class Inspection(Forwarding[TransactionCoordinator]):
         return entries
 
     async def _search(self, name: str) -> tuple[dict[Place, pb.Opening], int]:
-        """Ask each node that leads anything, and count the partitions that nobody has searched."""
+        """Collect the open transactions from all leaders. Also return how many partitions were missed."""
         partitions = await self._all_partitions()
         one_of_each: dict[NodeId | None, PartitionId] = {}
         for count, partition in enumerate(partitions, start=1):
@@ -212,7 +213,7 @@ class Inspection(Forwarding[TransactionCoordinator]):
         return response
 
     async def _search_partition(self, key: PartitionId, oldest: _Oldest) -> bool:
-        """Return whether this node leads the partition, and so could search it."""
+        """Add a partition's open transactions to `oldest`. Return False unless this node leads it."""
         partition = self._partitions.find(*key)
         if not (partition.leads and partition.group.established):
             return False

@@ -3,8 +3,8 @@
     EMPTY, COMMITTED, ABORTED --Add--> OPEN --End, Interrupt, Init--> COMMITTING, ABORTING
     COMMITTING --Complete--> COMMITTED              ABORTING --Complete--> ABORTED
 
-An instance is *fenced* by giving its transactional id a newer epoch. An instance that may not have
-received its own newer epoch stays the entry's `predecessor`, so that it can ask again.
+A producer instance is *fenced* by giving its transactional id a newer epoch. An instance that may not
+have received its own newer epoch stays the entry's `predecessor`, so that it can ask again.
 
 Invariants:
 - A transaction's outcome is decided once, and a repeated End gets the same answer. For a commit, that
@@ -31,12 +31,12 @@ from streamlog.transactions.v1 import transactions_pb2 as pb
 EPOCH_MAX: Final = 32_766
 """Kafka's epochs have 16 bits. After this one, the transactional id gets another producer id."""
 IDS_MAX: Final = 100_000
-"""The transactional ids of one coordinator."""
+"""The most transactional ids of one coordinator."""
 PARTITIONS_MAX: Final = 10_000
 GROUPS_MAX: Final = 16
-"""The partitions and the consumer groups of one transaction."""
+"""The most consumer groups in one transaction. PARTITIONS_MAX limits its partitions."""
 COMMITTERS_MAX: Final = 16
-"""The replaced instances of one transactional id that can still have their commit confirmed."""
+"""The most replaced instances of one transactional id that can still have their commit confirmed."""
 SNAPSHOT_FORMAT_VERSION: Final = 1
 
 
@@ -48,29 +48,35 @@ class _Command:
 
 @dataclass(frozen=True, slots=True)
 class Init(_Command):
-    """An instance takes the id over, and aborts any running transaction. The response is an Entry."""
+    """Gives the id to a producer instance, and aborts any running transaction.
+
+    The response is an Entry.
+    """
 
     timeout_ms: int
     user: str
     resumes: Producer | None
-    """The instance's present epoch, if it only wants a new one. It then fences nobody else."""
+    """The instance's current epoch, if it only wants a new one. It then fences no other instance."""
     spare_id: int | None = None
 
 
 @dataclass(frozen=True, slots=True)
 class Add(_Command):
-    """A transaction is about to touch these. The response is its serial."""
+    """Adds partitions and groups to a transaction before it writes to them.
+
+    The response is its serial.
+    """
 
     producer: Producer
     partitions: Sequence[tuple[int, int]]
     groups: Sequence[str]
     marked_serial: int | None = None
-    """All markers of this transaction are stored, so it needs no Complete before this command."""
+    """The serial of a transaction whose markers are all stored, so that it needs no Complete first."""
 
 
 @dataclass(frozen=True, slots=True)
 class End(_Command):
-    """The producer ends its transaction. The response is the Producer that it continues as."""
+    """Commits or aborts a transaction. The response is the Producer with which the instance continues."""
 
     producer: Producer
     commit: bool
@@ -78,12 +84,12 @@ class End(_Command):
     """Whether each transaction has its own epoch (KIP-890), which fences its late requests."""
     spare_id: int | None = None
     marked_serial: int | None = None
-    """This means the same as in an Add."""
+    """The serial of a transaction whose markers are all stored, so that it needs no Complete first."""
 
 
 @dataclass(frozen=True, slots=True)
 class Interrupt(_Command):
-    """The coordinator aborts a transaction if it is still running. The response is the Entry, if any."""
+    """Aborts a running transaction for a timeout or an operator. The response is the Entry, if any."""
 
     serial: int
     spare_id: int | None = None
@@ -91,14 +97,14 @@ class Interrupt(_Command):
 
 @dataclass(frozen=True, slots=True)
 class Complete(_Command):
-    """All markers of a transaction are stored."""
+    """Records that all markers of a transaction are stored."""
 
     serial: int
 
 
 @dataclass(frozen=True, slots=True)
 class Expire(_Command):
-    """The id is forgotten if it has been unused for this long."""
+    """Forgets a transactional id if it has been unused for `unused_ms`."""
 
     unused_ms: int
 
@@ -199,7 +205,10 @@ def current(entry: Entry | None, transactional_id: str, producer: Producer) -> E
 def serial_of_member(
     entry: Entry, partitions: Sequence[tuple[int, int]], groups: Sequence[str]
 ) -> int:
-    """Return the running transaction's serial if it has all of these. Raises StreamlogError."""
+    """Return the running transaction's serial if it has these partitions and groups.
+
+    Raises StreamlogError.
+    """
     if entry.phase is not Phase.OPEN or any(_missing(entry, partitions, groups)):
         raise StreamlogError(
             Reason.INVALID_TRANSACTION_STATE,
@@ -249,7 +258,7 @@ def _init(entry: Entry, command: Init) -> Decision[Record]:
 
 
 def _committers(entry: Entry) -> tuple[Producer, ...]:
-    """Return the entry's `committers` for the time after its present instance."""
+    """Return the entry's `committers` as they must be once its current instance is replaced."""
     if entry.writer is None or not entry.phase.commits or entry.writer in entry.committers:
         return entry.committers
     return (*entry.committers, entry.writer)[-COMMITTERS_MAX:]
@@ -325,7 +334,7 @@ def _own_step(entry: Entry, command: Interrupt | Complete | Expire) -> Record | 
 
 
 def _completed(entry: Entry, serial: int | None) -> Entry | None:
-    """Return the entry after the markers of this transaction, or None if it is not waiting for them."""
+    """Return the entry once this transaction's markers are stored, or None if it does not await them."""
     if entry.serial != serial or not entry.phase.is_ending:
         return None
     phase = Phase.COMMITTED if entry.phase.commits else Phase.ABORTED
@@ -333,7 +342,7 @@ def _completed(entry: Entry, serial: int | None) -> Entry | None:
 
 
 def is_expired(entry: Entry, now_ms: int, unused_ms: int) -> bool:
-    """Return whether the id may be forgotten."""
+    """Return whether a transactional id has been unused for long enough to be forgotten."""
     return not entry.phase.is_active and now_ms - entry.changed_at_ms >= unused_ms
 
 
@@ -375,6 +384,10 @@ def still_ending(transactional_id: str) -> StreamlogError:
 
 
 def _successor(producer: Producer, spare_id: int | None) -> Producer:
+    """Return the producer's next epoch, with a new producer id after EPOCH_MAX.
+
+    Raises ProducerIdNeeded.
+    """
     if producer.epoch < EPOCH_MAX:
         return Producer(producer.producer_id, producer.epoch + 1)
     if spare_id is None:

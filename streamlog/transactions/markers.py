@@ -41,7 +41,10 @@ class Participant(Protocol):
     """
 
     async def end(self, at: Partition, marker: MarkerRequest) -> None:
-        """Return once the outcome is committed, or once it is certain that nothing is staged."""
+        """Apply a marker.
+
+        Return once the outcome is committed, or it is certain that nothing is staged.
+        """
 
     def unfinished(self) -> Iterable[Unfinished]:
         """Return the transactions that are staged at the coordinators that this node leads."""
@@ -57,7 +60,7 @@ class Markers:
         calls.register(METHOD, MarkerRequest, self._store)
 
     async def send(self, entry: Entry) -> None:
-        """Return once all markers of an ending transaction are stored, however long that takes."""
+        """Send all markers of an ending transaction, and retry until they are stored."""
         assert entry.writer is not None
         producer_id = entry.writer.producer_id
 

@@ -26,12 +26,12 @@ from streamlog.transactions.v1 import transactions_pb2 as pb
 
 TIMEOUT_MS_MAX: Final = 160_000
 LOST_MS: Final = TIMEOUT_MS_MAX + 20_000
-"""A participant that has waited this long for a marker asks the coordinator about it."""
+"""How long a participant waits for a marker before it asks the coordinator about the transaction."""
 _BEGIN, _COMMIT = "BeginOwnTransactions", "CommitOwnTransaction"
 
 
 class OwnTransactions(Forwarding[TransactionCoordinator]):
-    """Sends a node's requests to the coordinators, and answers those of other nodes."""
+    """Runs a node's own transactions at their coordinators, and serves such requests of other nodes."""
 
     def __init__(
         self,
@@ -50,7 +50,7 @@ class OwnTransactions(Forwarding[TransactionCoordinator]):
         calls.register(_COMMIT, pb.Writer, self._serve_commit)
 
     async def begin(self, name: str, timeout_ms: int) -> pb.Writer:
-        """Return a new instance of an id, after aborting the transaction of any earlier one."""
+        """Return a new producer instance for an id, after aborting any earlier transaction of it."""
         request = pb.BeginRequest(transactional_id=name, timeout_ms=timeout_ms)
         producer = await self._calls.call(
             await self._partition_of(name), _BEGIN, request, pb.Producer
@@ -64,7 +64,10 @@ class OwnTransactions(Forwarding[TransactionCoordinator]):
         return pb.Writer(transactional_id=name, producer=producer)
 
     async def join(self, at: Partition, writer: pb.Writer) -> int:
-        """Add a participant to a transaction, and return its serial. Stage without waiting."""
+        """Add a participant to a transaction, and return its serial.
+
+        The caller must stage its work before it next awaits.
+        """
         return await self._writes.join(at, Writer(writer.transactional_id, _instance(writer), True))
 
     async def end_lost(self) -> None:

@@ -12,7 +12,7 @@ PAUSE_S_MAX: Final = 5.0
 
 
 class CommitPause:
-    """The pause of one leader. It is kept in memory, so a change of leader ends it."""
+    """A pause of one coordinator's commits. It is kept in memory, so a change of leader ends it."""
 
     def __init__(self) -> None:
         self.cut_id: int | None = None
@@ -21,7 +21,10 @@ class CommitPause:
         self._expiry: asyncio.TimerHandle | None = None
 
     def begin(self, cut_id: int) -> None:
-        """Pause. Raises LEADER_NOT_AVAILABLE during another pause, so that pauses never add up."""
+        """Pause commits.
+
+        Raises LEADER_NOT_AVAILABLE during another pause, so that pauses never add up.
+        """
         if self.cut_id is not None:
             raise unavailable("another backup is taking its cut")
         self.cut_id = cut_id
@@ -36,6 +39,6 @@ class CommitPause:
             self._expiry.cancel()
 
     async def wait(self) -> None:
-        """Return at a moment without a pause."""
+        """Wait until commits are not paused."""
         while self.cut_id is not None:
             await self._is_over.wait()

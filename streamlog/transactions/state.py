@@ -12,11 +12,11 @@ from enum import Enum
 from typing import Final, assert_never
 
 BUCKETS: Final = 256
-"""The entries are kept in this many dictionaries, so that a change copies only a small one."""
+"""The number of dictionaries that hold the entries, so that a change copies only a small one."""
 
 
 class Phase(Enum):
-    """How far a transactional id's latest transaction is. The values are those of the protobuf enum."""
+    """The state of a transactional id's latest transaction. The values are those of the protobuf enum."""
 
     EMPTY = 1
     OPEN = 2
@@ -51,7 +51,7 @@ class Producer:
 
 @dataclass(frozen=True, slots=True)
 class Entry:
-    """Everything that is known about one transactional id."""
+    """The coordinator's state for one transactional id: its producer and its latest transaction."""
 
     transactional_id: str
     producer: Producer
@@ -69,14 +69,14 @@ class Entry:
     committers: tuple[Producer, ...] = ()
 
     def is_about(self, producer_id: int, serial: int) -> bool:
-        """Return whether these numbers name the id's latest transaction."""
+        """Return whether a producer id and a serial identify the id's latest transaction."""
         writer = self.writer
         return writer is not None and (writer.producer_id, self.serial) == (producer_id, serial)
 
 
 @dataclass(frozen=True, slots=True)
 class Extended:
-    """A running transaction has touched more partitions or consumer groups."""
+    """The record that adds partitions or consumer groups to a running transaction."""
 
     transactional_id: str
     partitions: tuple[tuple[int, int], ...]
@@ -85,7 +85,7 @@ class Extended:
 
 @dataclass(frozen=True, slots=True)
 class Expired:
-    """An unused transactional id was forgotten."""
+    """The record that removes an unused transactional id."""
 
     transactional_id: str
 
@@ -95,7 +95,7 @@ Record = Entry | Extended | Expired
 
 @dataclass(frozen=True, slots=True)
 class State:
-    """The entries of one coordinator."""
+    """The state of all transactional ids of one coordinator."""
 
     buckets: tuple[Mapping[str, Entry], ...] = ({},) * BUCKETS
     holdings: Mapping[str, int] = field(default_factory=dict)

@@ -40,7 +40,7 @@ _ABANDON: Final = "AbandonTransaction"
 
 
 class Writer(NamedTuple):
-    """Who writes in a transaction."""
+    """The transactional id and the producer instance on whose behalf a write is made."""
 
     transactional_id: str
     producer: Producer
@@ -89,7 +89,10 @@ class Transactions(Coordinators[TransactionCoordinator]):
         self._start_once_topic_exists()
 
     async def entry_of(self, name: str) -> Entry | None:
-        """Return what the id's coordinator, which must be on this node, knows. Raises StreamlogError."""
+        """Return the state of a transactional id whose coordinator is on this node.
+
+        Raises StreamlogError.
+        """
         return (await self.routing.call(name, TransactionCoordinator.inspect)).get(name)
 
     def check_id(self, name: str) -> None:
@@ -107,7 +110,9 @@ class Transactions(Coordinators[TransactionCoordinator]):
 
 
 class TransactionalWrites(Forwarding[TransactionCoordinator]):
-    """Asks coordinators for the partitions and groups that this node leads, and answers others.
+    """Admits transactional writes to this node's partitions and groups, after asking their coordinators.
+
+    It also answers such requests from other nodes.
 
     The methods raise StreamlogError, a ReplicationError or TimeoutError.
     """
@@ -162,7 +167,10 @@ class TransactionalWrites(Forwarding[TransactionCoordinator]):
         )
 
     async def join(self, at: Partition, writer: Writer) -> int:
-        """Add a `Participant` to the transaction, and return its serial. Stage without waiting."""
+        """Add a `Participant` to the transaction, and return its serial.
+
+        The caller must stage its work before it next awaits.
+        """
         asker = pb.TopicPartition(topic_id=at.topic_id, partition=at.number)
         question = partial(self._join, writer, pb.JoinRequest(partitions=[asker]))
         return await at.transactions.questions.ask(writer.producer.producer_id, question)
@@ -187,7 +195,7 @@ class TransactionalWrites(Forwarding[TransactionCoordinator]):
         return not (await self.abandon(name, producer_id, serial)).is_unknown
 
     async def abandon(self, name: str, producer_id: int, serial: int) -> pb.AbandonResponse:
-        """Have a coordinator abort a transaction, and return what it knows about that one."""
+        """Ask a coordinator to abort a transaction, and return what it knows about the outcome."""
         request = pb.AbandonRequest(transactional_id=name, producer_id=producer_id, serial=serial)
         to = await self._partition_of(name)
         return await self._ask(to, _ABANDON, request, pb.AbandonResponse)

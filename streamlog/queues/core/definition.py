@@ -51,7 +51,7 @@ def named_topics(definition: QueueDefinition) -> list[str]:
 
 
 def permissions_of(definition: QueueDefinition) -> list[Permission]:
-    """Return what a user needs in order to create or change a queue with this checked definition."""
+    """Return the permissions that a user needs to create or alter a queue with this valid definition."""
     topics = bound_topics(definition)
     needed = [Permission(operation=Operation.READ, topic=name) for name in topics]
     if dead_letters := definition.settings.get(DEAD_LETTER_TOPIC):
@@ -62,7 +62,7 @@ def permissions_of(definition: QueueDefinition) -> list[Permission]:
 
 
 def changes_owner(before: QueueDefinition, after: QueueDefinition) -> bool:
-    """Return whether this change makes its author the owner.
+    """Return whether a change of the definition makes its author the queue's owner.
 
     It does if it changes what the queue reads, writes or keeps. Otherwise, an administrator who
     only pauses a queue would lend it all of an administrator's permissions.

@@ -70,7 +70,7 @@ class Now(NamedTuple):
 
 
 class Lease(NamedTuple):
-    """A row that was leased to a worker."""
+    """A message, or a run of messages, that was leased to a worker."""
 
     id: int
     message: Message
@@ -79,7 +79,7 @@ class Lease(NamedTuple):
 
 
 def allows_runs(config: QueueConfig) -> bool:
-    """Return whether a queue with these settings needs no keys and no priorities."""
+    """Return whether a queue with these settings may store runs, as it needs no keys or priorities."""
     return config.order == "none" and config.priority_levels == 1
 
 
@@ -93,7 +93,7 @@ class Dispatcher:
         self.head, self.definition = stored.head, stored.definition
         self.owner, self.topics = stored.owner, bound_topics(self.definition)
         self.held = ""
-        """Why the queue may neither read nor deliver, or "" if it may."""
+        """Why the queue is suspended, so that it may neither read nor deliver, or "" if it is not."""
         self.config = QueueConfig.from_overrides(self.definition.settings)
         self.cursors, self.resolved = dict(stored.cursors), dict(stored.resolved)
         self.open, self.throttle = OpenMessages(stored, self.config), Throttle(self.config)
@@ -162,7 +162,7 @@ class Dispatcher:
 
     @property
     def takes_runs(self) -> bool:
-        """Whether new messages may be opened or reserved without a look at their keys."""
+        """Whether new messages may be opened or reserved without reading their keys."""
         return allows_runs(self.config) and not self.postponed
 
     def redefine(self, definition: pb.QueueDefinition, owner: Owner) -> None:
@@ -184,10 +184,11 @@ class Dispatcher:
             self.head.passed_over.pop(key_of(partition), None)
 
     def advance(self, partition: PartitionId, offsets: tuple[int, ...], seen: int) -> int:
-        """Move a cursor forward, and return how many offsets it has left behind unseen.
+        """Move a cursor forward, and return how many offsets were skipped without being read.
 
-        The caller has dealt with `seen` offsets. The others that the highest priority passes over
-        wait for a lower one. They are left behind once they no longer fit between the two cursors.
+        The caller has processed `seen` offsets. The others that the highest priority passes over wait
+        for a lower priority. They count as skipped once they no longer fit between the two
+        priorities' cursors.
         """
         before, key = self.cursors[partition], key_of(partition)
         passed_over = self._passed_over(partition) + max(offsets) - max(before) - seen
@@ -199,7 +200,7 @@ class Dispatcher:
         return max(0, passed_over - between) if is_exact or not seen else 0
 
     def skip_to(self, partition: PartitionId, offset: int) -> int:
-        """Read nothing below the offset, and return how many unread offsets that leaves out."""
+        """Move a cursor to at least this offset, and return how many unread offsets that skips."""
         cursor = self.cursors[partition]
         skipped = self.postponed.keep(partition, start=offset) if self.postponed else 0
         if min(cursor) >= offset:
@@ -207,20 +208,24 @@ class Dispatcher:
         return skipped + self.advance(partition, tuple(max(each, offset) for each in cursor), 0)
 
     def unread(self, partition: PartitionId, end: int) -> int:
-        """Return how many offsets below the end of the log have not been dealt with."""
+        """Return how many offsets below the end of the log the queue has not processed."""
         unread = max(0, end - max(self.cursors[partition])) + self._passed_over(partition)
         if self.postponed:
             unread += sum(each.messages for each in self.postponed.of(partition))
         return unread
 
     def _passed_over(self, partition: PartitionId) -> int:
+        """Return how many offsets the highest priority has left for lower priorities to read."""
         cursor = self.cursors[partition]
         if between := max(cursor) - min(cursor):
             return self.head.passed_over.get(key_of(partition), between)
         return 0
 
     def rewind(self, partition: PartitionId, end: int) -> int:
-        """Forget the offsets from `end` on, which the log lost. Return how many messages close."""
+        """Forget the offsets from `end` on, which a forced recovery lost.
+
+        Return how many messages close.
+        """
         if partition in self.cursors:
             self.move(partition, tuple(min(each, end) for each in self.cursors[partition]))
         self.reservation.forget(partition)
@@ -252,14 +257,17 @@ class Dispatcher:
             self.reservation.forget(partition)  # Old receipts must not fit the new messages.
 
     def admit_or_postpone(self, rows: Iterable[Message], now: Now) -> None:
-        """Admit the rows that a cursor moves past, except for those of crowded keys."""
+        """Open newly read rows, but postpone those whose keys have too many open messages."""
         may_begin = not self.reservation.offsets  # A worker may hold a reserved message.
         for row in rows:
             if row.run or not self.postponed.add(row, may_begin=may_begin):
                 self.admit(row, now)
 
     def admit(self, message: Message, now: Now) -> None:
-        """Give newly read messages their ids, and make them ready unless they may be leased."""
+        """Give newly read messages their ids, and open them.
+
+        They become ready, unless the former coordinator may have leased them.
+        """
         id_, length = self.reservation.place(message, now.monotonic_ms)
         until_ms = None if id_ is None else self.reservation.inherited_until_ms
         if id_ is None:
@@ -288,7 +296,7 @@ class Dispatcher:
         return sum(map(held.close, dropped))
 
     def drop_messages(self, ids: range) -> int:
-        """Close those of these messages that are open, and return their number."""
+        """Close the open messages among these ids, and return their number."""
         return self.drop([first for first, _, row in self.rows_of(ids) if row is not None])
 
     def drop_waiting(self, partition: PartitionId, start: int) -> int:
@@ -305,7 +313,7 @@ class Dispatcher:
         for id_ in list(self.open.by_phase[DEAD]):
             self._put(id_, READY)
             self._watch_expiry(id_, now)
-        self.open.arrange(self.config)  # They go back before the later messages of their keys.
+        self.open.arrange(self.config)  # Revived messages go before the later ones of their keys.
 
     def tick(self, now: Now) -> None:
         """Process the leases, delays and message expiries that are due."""
@@ -331,7 +339,7 @@ class Dispatcher:
         return self._lease(count, lessee, now, self.head.revision + 1, ID_END)
 
     def lease_early(self, count: int, lessee: Lessee, consumer: int, now: Now) -> list[Lease]:
-        """Lease up to `count` of the next messages, as far as they are reserved for this stream."""
+        """Lease up to `count` of the messages that are reserved for this stream, without a commit."""
         ids_end = self.reservation.ids_end(consumer, lessee.stored_ms, now.monotonic_ms)
         is_tick_due = self.open.next_timer_ms() <= now.monotonic_ms  # A message may have expired.
         if not ids_end or is_tick_due or self.held or not allows_runs(self.config):
@@ -341,6 +349,7 @@ class Dispatcher:
     def _lease(
         self, count: int, lessee: Lessee, now: Now, number: int, ids_end: int
     ) -> list[Lease]:
+        """Lease the next messages below `ids_end`, under the lease number `number`."""
         leases: list[Lease] = []
         held, room = self.open, RECEIVE_BYTES
         times = now.wall_ms + lessee.lease_ms, lessee.stored_ms
@@ -383,7 +392,7 @@ class Dispatcher:
         return results
 
     def take_over(self, ids: range, lease: int, lessee: Lessee, now: Now) -> list[pb.SettleResult]:
-        """Take note that a reconnected worker holds these leases, and return their results."""
+        """Give these leases to a worker that has reconnected, and return the result for each message."""
         results: list[pb.SettleResult] = []
         for id_, length, row in self.rows_of(ids):
             result = self._claim(row, lease, is_late_ok=False)
@@ -401,7 +410,7 @@ class Dispatcher:
             self._failed(id_, 0, "its worker disconnected", now)
 
     def end_grace(self, grace_ms: int, now: Now) -> None:
-        """End the inherited leases that were cut to this grace, unless a stream has taken them over."""
+        """End the inherited leases that were shortened to this grace period and not taken over."""
         for id_ in list(self.open.by_phase[LEASED]):
             delivery = self.open.delivery(id_)
             was_cut = delivery.until_ms > now.wall_ms + grace_ms + CLOCK_MARGIN_MS
@@ -416,18 +425,20 @@ class Dispatcher:
 
     def end_inheritance(self, now: Now) -> None:
         """Release the unclaimed rows, because it is known that no worker holds them."""
-        seen_at_ms = now.wall_ms if self.reservation.unreported else 0  # It marks a redelivery.
+        # A time marks the next delivery as a redelivery.
+        seen_at_ms = now.wall_ms if self.reservation.unreported else 0
         for id_ in self.unclaimed():
             self.open.put(id_, Delivery(first_at_ms=seen_at_ms))
             self._watch_expiry(id_, now)
         self.reservation.inherited_until_ms = None
 
     def _lease_to_unknown(self, id_: int, until_ms: float, now: Now) -> None:
+        """Mark a reserved row as leased to an unknown worker of the former coordinator."""
         self.open.put(id_, Delivery(LEASED, 0, EARLY_LEASE, now.wall_ms))
         self._wait(id_, LEASED, max(0, ceil(until_ms - now.monotonic_ms)), now)
 
     def rows_of(self, ids: range) -> Iterator[tuple[int, int, int | None]]:
-        """Give these messages rows of their own, and yield the id, length and row of each.
+        """Split rows so that these messages have rows of their own, and yield each id, length and row.
 
         A message that is not open has the length 1 and the row None.
         """
@@ -492,7 +503,7 @@ class Dispatcher:
         return 0 < config.max_deliveries <= delivery.attempts and bool(config.dead_letter_topic)
 
     def _failed(self, id_: int, delay_ms: int | None, error: str, now: Now) -> None:
-        """Retry the message after the delay. It dies if there is no delay or no attempt is left."""
+        """Retry a message after a delay. Mark it dead if the delay is None or no attempt is left."""
         if delay_ms is None or self.is_last(self.open.delivery(id_)):
             self._put(id_, DEAD, error)
         else:
@@ -507,6 +518,7 @@ class Dispatcher:
         return min(int(delay_ms * (1 + jitter)), DURATION_MS_MAX)
 
     def _watch_expiry(self, id_: int, now: Now) -> None:
+        """Set a ready message's expiry timer, or expire it now if its time has passed."""
         if not (expires_at_ms := self.open.messages[id_].expires_at_ms):
             return
         if (left_ms := expires_at_ms - now.wall_ms) > 0:
@@ -519,6 +531,7 @@ class Dispatcher:
             self.open.close(id_)
 
     def _wait(self, id_: int, phase: int, duration_ms: int, now: Now) -> None:
+        """Put a row into the phase LEASED or DELAYED for a duration."""
         before, until_ms = self.open.delivery(id_), now.wall_ms + duration_ms
         session = self.open.sessions.get(id_) if phase == LEASED else None
         stored_ms = min(duration_ms, session.grace_ms) if session else duration_ms

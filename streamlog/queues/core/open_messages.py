@@ -24,20 +24,21 @@ from streamlog.model.settings.queue import QueueConfig
 from streamlog.queues.core.state import DEAD, LEASED, READY, Delivery, Message, QueueState
 
 NEW: Final = Delivery()
+"""The delivery state of a message that was never leased. It is compared by identity."""
 READ_AHEAD: Final = 2_000
 READ_AHEAD_BYTES: Final = 8 << 20
 """A priority level stops reading while it offers READ_AHEAD messages or this many bytes."""
 LONG_LINES: Final = 200
 """A key has too many open messages if this many such keys would fill a priority level."""
 SESSION_GRACE_MS: Final = 30_000
-"""How long a session lease outlasts its coordinator. Keepalives may take 15 s to notice a failure."""
+"""How long a stream's lease outlasts its coordinator. Keepalives may take 15 s to notice a failure."""
 
 Only = frozenset[PartitionId] | None
 """The partitions from which a receiver accepts messages, or None for all partitions."""
 
 
 class Lessee(NamedTuple):
-    """The way in which one worker leases messages."""
+    """The options with which one worker leases messages."""
 
     lease_ms: int
     only: Only = None
@@ -46,7 +47,7 @@ class Lessee(NamedTuple):
     """The id of the stream with which the leases end, or 0 if they only time out."""
     grace_ms: int = SESSION_GRACE_MS
     ids: Sequence[int] = ()
-    """The messages that the worker wants, if it does not take them in turn."""
+    """The ids of specific messages to lease. If there are none, the next messages are leased."""
 
     @property
     def stored_ms(self) -> int:
@@ -55,6 +56,8 @@ class Lessee(NamedTuple):
 
 
 class _Level:
+    """The offered rows of one priority level, and its number of open messages."""
+
     def __init__(self) -> None:
         self.offered: SortedList[int] = SortedList()
         self.offered_count = self.offered_bytes = self.open = 0
@@ -81,9 +84,12 @@ class OpenMessages:
         self._closed: list[int] = []
         self._origins: dict[int, PartitionId] = {}
         self.on_pending_closed: Callable[[Message, Delivery], None] | None = None
-        """It is called for each closed message that had a holder."""
+        """A callback for each closed message that had a holder."""
         self.on_moved: Callable[[range, int | None, int | None], None] | None = None
-        """An index of all messages hears of each change of phase. It lifts the read-ahead limit."""
+        """A callback for each change of phase, used by an index of all messages.
+
+        Setting it lifts the read-ahead limit.
+        """
         self.postponed_keys: Sized = ()
         """The keys that have postponed messages."""
         self.limit = config.max_open
@@ -109,7 +115,7 @@ class OpenMessages:
             self._moved(id_, None, self.delivery(id_).phase)
 
     def limit_to(self, count: int) -> None:
-        """Open no more than this many messages, or than max.open if that is lower."""
+        """Limit the open messages to this number, or to max.open if that is lower."""
         self.limit = min(count, self._max_open)
         self._share = max(1, self.limit // len(self._levels))
         self._long_line = max(1, self._share // LONG_LINES)
@@ -157,7 +163,7 @@ class OpenMessages:
         return is_long and 2 * self._level_of(message).open >= self._share
 
     def wants(self, key_hash: int, priorities: Iterable[int]) -> bool:
-        """Return whether a key is running out of open messages, and these priorities have room."""
+        """Return whether a key has few open messages left, and these priorities have room for more."""
         top = len(self._levels) - 1
         return len(self._lines.get(key_hash, ())) <= self._long_line // 2 and all(
             self._levels[min(each, top)].open < self._share for each in priorities
@@ -194,7 +200,7 @@ class OpenMessages:
                     yield each
 
     def these(self, ids: Iterable[int]) -> Iterator[int]:
-        """Yield those of these messages that are ready, after giving each a row of its own."""
+        """Yield the ready messages among these ids, after giving each a row of its own."""
         for id_ in ids:
             if (row := self.row_of(id_)) is not None and row in self.by_phase[READY]:
                 self.isolate(row, id_, 1)
@@ -235,7 +241,10 @@ class OpenMessages:
         self.split(id_, length)
 
     def describe(self, id_: int, message: Message) -> None:
-        """Replace a row of one message by that message. Call `arrange` before its key matters."""
+        """Replace a row of length 1 by a fully described message.
+
+        Call `arrange` before its key matters.
+        """
         phase = self.delivery(id_).phase
         self._moved(id_, phase, None)
         if self.messages[id_].run:
@@ -278,7 +287,7 @@ class OpenMessages:
         return bool(self._changed or self._closed)
 
     def take_changes(self) -> tuple[dict[int, Message], dict[int, Delivery], list[int]]:
-        """Return what was opened, put and closed since the last call."""
+        """Return and clear the opened rows, the changed delivery states and the closed ids."""
         changes = self._opened, self._changed, self._closed
         self._opened, self._changed, self._closed = {}, {}, []
         return changes

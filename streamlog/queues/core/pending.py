@@ -23,12 +23,16 @@ from streamlog.queues.core.state import LEASED, Delivery, Holder, Message, Queue
 from streamlog.queues.v1.queues_pb2 import QueueChange
 
 HOLDERS_MAX: Final = 10_000
-"""The consumers of one group. A further one replaces the longest idle one that holds nothing."""
+"""The most consumers of one group.
+
+A further one replaces the longest idle one without pending entries.
+"""
 DELETED_AT_ONCE: Final = 1_000
 ANY_HOLDER: Final = 0
+"""The holder id that stands for all consumers of the group."""
 
 Id = tuple[int, int]
-"""The id of an entry, which is a time and the entry's offset."""
+"""The id of a stream entry, as a pair of its time and its offset."""
 
 
 class _Index:
@@ -56,7 +60,10 @@ class _Index:
 
 
 class Pending:
-    """The holders of one queue and their entries. Like the dispatcher, it runs ahead of the log."""
+    """The consumers of one Redis consumer group and their unacknowledged entries.
+
+    Like the dispatcher, it includes changes that are not committed yet.
+    """
 
     def __init__(self, dispatcher: Dispatcher, stored: QueueState) -> None:
         self._queue, self._open, self._index = dispatcher, dispatcher.open, _Index()
@@ -64,7 +71,7 @@ class Pending:
         self.names = {each.id: name for name, each in self.holders.items()}
         self._changed: dict[bytes, Holder | None] = {}
         self.must_commit = False
-        """Whether the next change is needed. The times of holders alone wait for another change."""
+        """Whether a commit is needed. A change of only the consumers' times waits for another commit."""
         self._open.on_pending_closed = self._index.remove
         for row, delivery in stored.deliveries.items():
             if delivery.holder:
@@ -76,7 +83,7 @@ class Pending:
         self._changed, self.must_commit = {}, False
 
     def see(self, name: bytes, now_ms: int, *, is_active: bool = False) -> int:
-        """Note that a holder asks for entries or gets them, and return its id. It may be new."""
+        """Record that a consumer has asked for entries or got some, and return its id. It may be new."""
         if (holder := self.holders.get(name)) is None:
             self._make_room()
             holder = Holder(max(self.names, default=0) + 1, now_ms)
@@ -168,13 +175,13 @@ class Pending:
         )
 
     def release(self, id_: Id) -> None:
-        """Make an entry ready again, because its holder has never seen it."""
+        """Make an entry ready again, because its consumer has never received it."""
         row = self._index.rows[id_[1]]
         self._index.remove(self.message(id_), self.delivery(id_))
         self._open.put(row, Delivery())
 
     def close(self, id_: Id, total: str) -> bool:
-        """Finish with an entry and count it in one of QueueTotals. Return whether it was pending."""
+        """Remove an entry, and count it in a field of QueueTotals. Return whether it was pending."""
         if is_pending := id_ in self:
             self._queue.counted[total] += self._open.close(self._index.rows[id_[1]])
         return is_pending

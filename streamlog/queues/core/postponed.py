@@ -26,14 +26,14 @@ Key = tuple[PartitionId, int]
 
 
 class PostponedKeys:
-    """The postponed messages of one queue. Like the dispatcher, it runs ahead of the log."""
+    """The postponed messages of one queue, including changes that are not committed yet."""
 
     def __init__(
         self, stored: Mapping[PartitionId, Sequence[Postponed]], open_messages: OpenMessages
     ) -> None:
         self._open = open_messages
         self._ranges: dict[Key, dict[int, Postponed]] = {}
-        """The ranges of each key by priority. The keys are in the order of their turns."""
+        """The ranges of each key, by priority. The keys are in round-robin order."""
         for partition, ranges in stored.items():
             for each in ranges:
                 self._ranges.setdefault((partition, each.key_hash), {})[each.priority] = each
@@ -49,7 +49,7 @@ class PostponedKeys:
         return [each for key in self._keys(partition) for each in self._ranges[key].values()]
 
     def add(self, message: Message, *, may_begin: bool) -> bool:
-        """Postpone a newly read message if its key requires that, and return whether it does."""
+        """Postpone a newly read message if its key requires that, and return whether it was postponed."""
         key = (message.topic_id, message.partition), message.key_hash
         if key not in self._ranges:
             if not (may_begin and len(self._ranges) < KEYS_MAX and self._open.is_crowded(message)):
@@ -64,11 +64,11 @@ class PostponedKeys:
         return True
 
     def due(self) -> Iterator[Key]:
-        """Yield the keys that have room for more open messages, in the order of their turns."""
+        """Yield the keys that have room for more open messages, in round-robin order."""
         return (key for key, ranges in self._ranges.items() if self._open.wants(key[1], ranges))
 
     def begin_turn(self, key: Key) -> None:
-        """Put a key last in the order of turns."""
+        """Move a key to the end of the round-robin order."""
         self._ranges[key] = self._ranges.pop(key)
 
     def start_of(self, key: Key) -> int | None:

@@ -26,11 +26,11 @@ from streamlog.queues.v1.queues_pb2 import QueueHead
 WINDOW_MS: Final = 2_000
 """How long a reservation may be used, and how long a queue or a partition counts as active."""
 MESSAGES: Final = 16
-"""The fewest waiting messages that are reserved, and the offsets that are reserved at a time."""
+"""The fewest waiting messages that are reserved. It is also how many offsets are reserved at a time."""
 GROWTH: Final = 2
 """A change reserves this many further messages for each one that it leases."""
 LOCAL_ID: Final = 1
-"""The id of any coordinator's `LocalWorker`.
+"""The consumer id of every coordinator's `LocalWorker`.
 
 Its leases end within seconds of a failover. While it is alone, offsets are therefore reserved as
 generously as waiting messages, and a busy queue's deliveries never wait for a commit.
@@ -41,6 +41,8 @@ CONSUMERS_MAX: Final = 256
 
 
 class _Offsets(NamedTuple):
+    """Consecutive offsets of a partition that have got their message ids in advance."""
+
     offset: int
     length: int
     first_id: int
@@ -73,7 +75,7 @@ class Reservation:
         self._committed = self._proposed = _Terms()
 
     def place(self, message: Message, now_ms: float) -> tuple[int | None, int]:
-        """Return the id that is reserved for a new row, if any, and for how many of its messages."""
+        """Return the id that is reserved for a new row, or None, and for how many of its messages."""
         partition = message.topic_id, message.partition
         self._read_at_ms[partition] = now_ms
         for offset, length, first_id in self.offsets.get(partition, ()):
@@ -82,7 +84,7 @@ class Reservation:
         return None, message.length
 
     def note_leases(self, count: int, now_ms: float) -> None:
-        """Take note that messages were leased, whether early or not."""
+        """Count leased messages, whether early or not. The next reservation grows with their number."""
         self._leased, self._leased_at_ms = self._leased + count, now_ms
 
     def ids_end(self, consumer: int, lease_ms: int, now_ms: float) -> int:
@@ -148,7 +150,7 @@ class Reservation:
                 head.reservation.offsets.add(topic_id=topic_id, partition=number, **each._asdict())
 
     def confirm(self) -> None:
-        """Take note that the last proposed change is committed."""
+        """Allow early leases under the last proposed change, which is now committed."""
         self._committed = self._proposed
 
     def _renew_offsets(self, head: QueueHead, cursors: Cursors, length: int, now_ms: float) -> None:

@@ -1,4 +1,4 @@
-"""Turns the state that a backup has of a queue into the change that creates the queue again."""
+"""Turns a queue's state from a backup into the change that recreates the queue."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def restored_queue(saved: QueueChange) -> QueueChange:
 
 
 def _check_columns(saved: QueueChange) -> None:
-    """Refuse what the replicas could not replay, because that would stop all their queues."""
+    """Refuse a saved state that the replicas could not replay, which would stop all their queues."""
     opened, deliveries = saved.opened, saved.deliveries
     names = Message._fields if opened.run else Message._fields[:-1]
     states = Delivery._fields if deliveries.holder else Delivery._fields[:-1]

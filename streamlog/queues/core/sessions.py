@@ -17,13 +17,13 @@ STATE_BYTES_MAX: Final = 256 << 10
 STATES_BYTES_MAX: Final = 4 << 20
 """The limit for all states of one queue, which every replica keeps in memory."""
 ENTRY_BYTES: Final = 64
-"""Each state counts as this much larger, in addition to its session's id."""
+"""The overhead that is counted for each session state, in addition to the state and the session's id."""
 COORDINATOR_BYTES_MAX: Final = 32 << 20
 """The limit for the states of all queues of one coordinator, which are in one snapshot."""
 
 
 class StateBudget:
-    """Divides one coordinator's room for states among the users who declared its queues."""
+    """Divides one coordinator's memory for session states among the users who declared its queues."""
 
     def __init__(self, committed: Callable[[], State]) -> None:
         self._committed, self._shares = committed, Shares(COORDINATOR_BYTES_MAX)
@@ -31,7 +31,7 @@ class StateBudget:
         self._has_counted = False
 
     def note(self, queue: str, user: str, size_bytes: int) -> None:
-        """Take note of the present size of a queue's states."""
+        """Record the current size of a queue's session states."""
         self._shares.give(*self._charged.pop(queue, (user, 0)))
         if size_bytes:
             self._charged[queue] = user, size_bytes
@@ -56,7 +56,7 @@ class StateBudget:
 
 
 class StoredSessions:
-    """The locks and states by session id, including the changes that are not committed yet."""
+    """The locks and states of a queue's message sessions, including uncommitted changes."""
 
     def __init__(self, stored: QueueState, budget: StateBudget) -> None:
         self.locks, self.states = dict(stored.session_locks), dict(stored.session_states)

@@ -18,7 +18,7 @@ from streamlog.queues.v1.queues_pb2 import QueueChange, Staged
 
 
 class Staging:
-    """The staged acknowledgements of one queue. Like the dispatcher, it runs ahead of the log."""
+    """One queue's acknowledgements of unfinished transactions, including uncommitted changes."""
 
     __slots__ = ("_changed", "_queue", "by_producer")
 
@@ -28,7 +28,7 @@ class Staging:
         self._changed: dict[int, bytes] = {}
 
     def add(self, producer_id: int, staged: Staged, ids: Sequence[range], now: Now) -> None:
-        """Stage these messages, unless the transaction has done that before.
+        """Stage a transaction's acknowledgements of these messages, unless it has done so before.
 
         Raises CONDITION_FAILED, and stages nothing, if one of them has been settled by somebody else.
         """
@@ -48,7 +48,7 @@ class Staging:
         self._changed[producer_id] = staged.SerializeToString()
 
     def staged_ids(self, but_for: int = 0) -> set[int]:
-        """Return the messages that transactions have staged, except for that of one producer."""
+        """Return the ids of all staged messages, optionally without those of one producer."""
         others = (each.bounds for key, each in self.by_producer.items() if key != but_for)
         return {id_ for each in others for run in map(range, each[::2], each[1::2]) for id_ in run}
 
@@ -67,7 +67,7 @@ class Staging:
                 )
 
     def end(self, producer_id: int, serial: int, now: Now, *, commit: bool) -> None:
-        """Apply a transaction's outcome. An earlier one has lost its marker, and is aborted."""
+        """Apply a transaction's outcome. An earlier staged one has lost its marker, and is aborted."""
         if (staged := self.by_producer.get(producer_id)) is None or staged.serial > serial:
             return
         queue, held, bounds = self._queue, self._queue.open, staged.bounds

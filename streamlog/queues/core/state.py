@@ -25,7 +25,7 @@ from streamlog.queues.v1.queues_pb2 import Cursor, QueueChange, QueueHead, Queue
 from streamlog.v1.queue_service_pb2 import QueueDefinition
 
 QUEUES_MAX: Final = 1_024
-"""The queues of one coordinator. Their owners divide this limit (`streamlog.model.shares`).
+"""The most queues of one coordinator. Their owners divide this limit (`streamlog.model.shares`).
 
 Only a creation checks it, so a release with a lower limit still runs all the queues that exist.
 Each change copies the table of queues, which takes about 5 microseconds at this size.
@@ -39,7 +39,10 @@ SENDING: Final = 4
 """The phase of a dead message that is part of the queue's current fenced append."""
 
 EARLY_LEASE: Final = 1
-"""The number of a lease that a reservation allowed. Revision 1 creates a queue, and leases nothing."""
+"""The lease number of every lease that a reservation allowed before its commit.
+
+Other leases have the number of their revision. Revision 1 creates a queue, and leases nothing.
+"""
 IN_TRANSACTION: Final = 1 << 62
 """The holder of a message that an unfinished transaction has acknowledged (`core.staging`)."""
 
@@ -50,7 +53,7 @@ def key_of(partition: PartitionId) -> str:
 
 
 class Message(NamedTuple):
-    """The facts about a record, or a run of records, that the queue needs without reading again.
+    """A queue's summary of one record, or of a run of records, which saves reading them again.
 
     A *run* stands for messages with consecutive ids and offsets that all have the same delivery
     state. It has the offset and roughly the timestamp of its first message, and the size of its
@@ -81,7 +84,7 @@ class Message(NamedTuple):
         return self.topic_id, self.partition
 
     def part(self, skipped: int, length: int) -> Message:
-        """Return `length` of the messages, beginning after the first `skipped`."""
+        """Return a row for `length` of the messages, beginning after the first `skipped`."""
         if length == (self.run or 1):
             return self
         return Message(
@@ -119,7 +122,7 @@ class Delivery(NamedTuple):
 
 
 class Holder(NamedTuple):
-    """A named consumer of a stream's consumer group."""
+    """A named consumer of a Redis stream's consumer group."""
 
     id: int
     seen_at_ms: int
@@ -127,7 +130,7 @@ class Holder(NamedTuple):
 
 
 class Resolved(NamedTuple):
-    """The offsets of a partition at which no dead letter is left; see `model.offset_ranges`."""
+    """The offsets of a dead-letter partition that were redriven or purged; see `model.offset_ranges`."""
 
     bounds: tuple[int, ...] = ()
     recovery_epoch: int = 0
@@ -148,7 +151,7 @@ Row = TypeVar("Row", Message, Delivery)
 Key = TypeVar("Key", str, int)
 Value = TypeVar("Value", int, bytes)
 Cursors = Mapping[PartitionId, tuple[int, ...]]
-"""The next offset to read, for each priority."""
+"""The next offset to read in each partition, for each priority."""
 
 
 @dataclass(frozen=True)
@@ -166,7 +169,7 @@ class QueueState:
     deliveries: dict[int, Delivery]
     resolved: Mapping[PartitionId, Resolved] = field(default_factory=dict)
     owner: Owner = field(default_factory=Owner)
-    """Its user is empty if the queue has no owner."""
+    """The user on whose behalf the queue works. The user's name is empty if the queue has no owner."""
     holders: Mapping[bytes, Holder] = field(default_factory=dict)
     session_locks: Mapping[str, int] = field(default_factory=dict)
     session_states: Mapping[str, bytes] = field(default_factory=dict)

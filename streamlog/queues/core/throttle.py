@@ -13,6 +13,7 @@ from streamlog.model.settings.queue import QueueConfig
 from streamlog.model.settings.topic import UNLIMITED
 
 BREAKER_MESSAGES: Final = 100
+"""The number of recent messages over which the circuit breaker counts failures."""
 BURST_MS: Final = 100
 """The longest idle time that the rate limit credits towards a burst."""
 

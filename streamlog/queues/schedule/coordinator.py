@@ -27,7 +27,7 @@ from streamlog.queues.v1.schedules_pb2 import ScheduleChange
 
 
 class Senders:
-    """Runs the senders of one partition for one term."""
+    """Runs a sender for each scheduled topic of one partition of `__schedules`, for one term."""
 
     def __init__(self, state: Callable[[], State], make: Callable[[int], Sender]) -> None:
         self._state, self._make = state, make

@@ -27,7 +27,11 @@ from streamlog.v1 import schedule_service_pb2 as pb
 PENDING_MAX: Final = 100_000
 PENDING_BYTES_MAX: Final = 32 << 20
 ENDED_MAX: Final = 200_000
-"""These three limits apply to each coordinator, and are divided among its users."""
+"""The most ids of sent or cancelled messages that are remembered.
+
+Like PENDING_MAX and PENDING_BYTES_MAX, it applies to each coordinator, and is divided among its
+users.
+"""
 REMEMBERED_MS: Final = 300_000
 """How long the id of a sent or cancelled message is remembered."""
 STEP_ENTRIES: Final = 250

@@ -23,7 +23,10 @@ _LOG = logging.getLogger(__name__)
 
 
 class Due(NamedTuple):
-    """The owners who have due messages. An owner is given as in `Entry.owner`."""
+    """The owners who have due messages, divided by whether they may write to the topic.
+
+    Each owner is serialized as in `Entry.owner`.
+    """
 
     allowed: list[bytes]
     held: dict[bytes, str]

@@ -46,7 +46,10 @@ class Sender:
         now_ms: Callable[[], int],
         caught_up: asyncio.Event,
     ) -> None:
-        """`caught_up` is set once the node has the metadata that it missed while it was down."""
+        """Create the sender.
+
+        `caught_up` is set once the node has the metadata that it missed while down.
+        """
         self._caught_up = caught_up
         self._topic_id, self._execute, self._topic_access, self._now_ms = (
             topic_id,
@@ -81,6 +84,7 @@ class Sender:
                 await asyncio.sleep(RETRY_S)
 
     async def _step(self, schedule: Schedule) -> None:
+        """Do the next thing that is due: drop, forget, send a round, begin a round, or sleep."""
         topic_id, now_ms = self._topic_id, self._now_ms()
         ended_ms = next((each.time_ms for each in schedule.ended), inf)
         forget_ms = ended_ms + decisions.REMEMBERED_MS + FORGET_LATE_MS
@@ -144,6 +148,7 @@ class Sender:
         return self._held_until_ms - monotonic_ms
 
     async def _send(self, schedule: Schedule, round_: ScheduleRound, now_ms: int) -> None:
+        """Append a round's messages to their partitions, and then commit the round's end."""
         batches: dict[int, list[Record]] = {}
         # A round that an earlier coordinator began may be in any partition already.
         is_own = round_.outbox == self._fenced_append

@@ -72,7 +72,7 @@ class ScheduleService(Forwarding[ScheduleCoordinator]):
         await self._ask(to, "Schedule", request, pb.ScheduleResponse)
 
     async def cancel(self, topic: str, id_: str) -> bool:
-        """Cancel a message with the node's own permissions, and return whether that came in time."""
+        """Cancel a message with the node's own permissions, and return whether it is cancelled."""
         to, request = (
             await self._partition_of(topic),
             pb.CancelScheduledRequest(topic=topic, id=id_),

@@ -26,7 +26,7 @@ CANCELLED: Final = pb.SCHEDULE_STATE_CANCELLED
 
 
 class Entry(NamedTuple):
-    """A ScheduleEntry. It stays serialized, so that a snapshot only copies bytes."""
+    """One scheduled message. Its ScheduleEntry stays serialized, so that a snapshot only copies bytes."""
 
     time_ms: int
     sequence: int
@@ -36,7 +36,7 @@ class Entry(NamedTuple):
     owner: bytes
     """The serialized Owner, or empty if the message has none."""
     user: str
-    """The name of that owner."""
+    """The name of the message's owner."""
 
     @classmethod
     def of(cls, stored: bytes) -> Entry:
@@ -58,7 +58,7 @@ class Holding(NamedTuple):
     ended: int = 0
 
     def plus(self, other: Holding) -> Holding:
-        """Return the sum of both."""
+        """Return the sum of two usages."""
         return Holding(
             self.pending + other.pending,
             self.pending_bytes + other.pending_bytes,
@@ -67,7 +67,7 @@ class Holding(NamedTuple):
 
 
 class Schedule(NamedTuple):
-    """The messages of one topic.
+    """The scheduled messages of one topic.
 
     Invariant: each entry is in `by_id`, and in one of `pending` and `ended`.
     Invariant: `by_owner` and `holdings` follow from the entries, and have no empty values.

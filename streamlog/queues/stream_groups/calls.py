@@ -22,7 +22,7 @@ _SETTINGS: Final = {"max.open": str(PENDING_MAX), "max.deliveries": "-1", "break
 
 
 class GroupCalls(Forwarding[QueueCoordinator]):
-    """Reaches the consumer groups from any node. It checks no permissions."""
+    """Sends requests to Redis consumer groups from any node. It checks no permissions."""
 
     def __init__(
         self, view: ClusterView, calls: LeaderCalls, coordinators: QueueCoordinators
@@ -32,7 +32,10 @@ class GroupCalls(Forwarding[QueueCoordinator]):
         calls.register("ListStreamGroups", pb.GroupRequest, self._answer_list)
 
     async def call(self, request: pb.GroupRequest, caller: Owner) -> pb.GroupResponse:
-        """Make one attempt. Raises StreamlogError, which is UNKNOWN_QUEUE for a missing group."""
+        """Send a request to its group once.
+
+        Raises StreamlogError, with UNKNOWN_QUEUE for a missing group.
+        """
         to = await self._partition_of(request.queue)
         return await self._calls.call(to, "StreamGroup", request, pb.GroupResponse, caller)
 
@@ -87,7 +90,7 @@ class GroupCalls(Forwarding[QueueCoordinator]):
 async def _create(
     coordinator: QueueCoordinator, request: pb.GroupRequest, topic: str, owner: Owner
 ) -> int:
-    """Return 1 if this call has created the group, and 0 if another has."""
+    """Create a group's queue. Return 1 if this call has created it, and 0 if another call has."""
     name = request.queue
     if (stored := await coordinator.read(lambda state: state.get(name))) is None:
         definition = checked(QueueDefinition(bindings=[Binding(topic=topic)], settings=_SETTINGS))

@@ -23,14 +23,14 @@ from streamlog.queues.workers import Workers
 from streamlog.v1.queue_service_pb2 import QueueDefinition
 
 ANSWERS_KEPT: Final = 64
-"""The group stores its last answers that were counts, for calls that are repeated."""
+"""How many of its last counts a group stores, so that a repeated call gets the same answer."""
 ABANDONED_MS: Final = 3_600_000
 """The queue reports a problem when its first pending entry has been idle for this long."""
 _DELIVERING: Final = (pb.GROUP_VERB_TAKE, pb.GROUP_VERB_REREAD, pb.GROUP_VERB_CLAIM)
 
 
 class Group:
-    """The part of a running queue that makes it a consumer group. It raises StreamlogError."""
+    """The part of a running queue that makes it a Redis consumer group. Raises StreamlogError."""
 
     def __init__(
         self,
@@ -62,7 +62,7 @@ class Group:
             raise StreamlogError(Reason.INVALID_REQUEST, why)
 
     def problems(self) -> Iterator[str]:
-        """Report an abandoned entry, because nothing delivers it again by itself."""
+        """Yield a warning if the oldest pending entry is abandoned, because nothing redelivers it."""
         for id_ in self.pending.extremes()[:1]:
             delivery = self.pending.delivery(id_)
             if (idle_ms := self._now().wall_ms - delivery.until_ms) >= ABANDONED_MS:
@@ -73,7 +73,7 @@ class Group:
                 )
 
     async def answer(self, request: pb.GroupRequest) -> tuple[pb.GroupResponse, bool]:
-        """Return a response that shows only committed decisions, and whether it took a commit.
+        """Handle a request. Return a response with only committed decisions, and whether it committed.
 
         Without a commit, the caller must confirm that this node still leads.
         """
@@ -120,7 +120,7 @@ class Group:
         return await again(request, readable)
 
     def _change(self, request: pb.GroupRequest) -> int:
-        """Make a change that needs no records, and return how many things it has changed."""
+        """Apply a request that needs no records, and return how many entries or consumers it changed."""
         pending = self.pending
         match request.verb:
             case pb.GROUP_VERB_ACKNOWLEDGE:
@@ -146,12 +146,12 @@ class Group:
         raise StreamlogError(Reason.INVALID_REQUEST, f"the verb {request.verb} is not known")
 
     def start_after(self, id_: tuple[int, int]) -> None:
-        """Note that the queue restarts, and must deliver only the entries after this id."""
+        """Record that the restarted queue must deliver only the entries after this id."""
         self._queue.head.group.after.CopyFrom(stored_id(id_))
         self._queue.head.group.last_delivered.CopyFrom(stored_id(id_))
 
     async def _readable(self) -> range:
-        """Return the stream's offsets, which reflect each append and trim that was answered."""
+        """Return the stream's readable offsets, which reflect every answered append and trim."""
         bounds = await self._topic_access.bounds((self.topic_id, 0))
         self._commits.check_running()
         self._intake.follow_bounds((self.topic_id, 0), bounds)

@@ -30,14 +30,17 @@ TURN_MS: Final = 50
 
 
 class _Waiter(Receiver):
-    """A waiting consumer. It counts against the queue's limit, but never joins the workers' line."""
+    """A waiting Redis consumer. It counts against the queue's limit of receivers, but gets no leases."""
 
     def take(self, leases: Sequence[Lease], lease_ms: int, now_ms: float) -> None:
         raise NotImplementedError
 
 
 class NewEntries:
-    """The entries of one group that no consumer has got yet. The caller commits the decisions."""
+    """Delivers the entries that no consumer of one group has got yet.
+
+    The caller commits the decisions.
+    """
 
     def __init__(
         self,
@@ -52,11 +55,11 @@ class NewEntries:
         self._partition = dispatcher.head.group.topic_id, 0
         self._line, self._changed, self._turn_ends_ms = asyncio.Lock(), Wakeup(), -inf
         self.notify = self._changed.notify
-        """The queue calls this whenever there may be something to take."""
+        """Wakes the waiting consumers. The queue calls it whenever there may be something to take."""
         self.waiting = 0
 
     async def wait(self, user: str) -> None:
-        """Wait until it is this caller's turn, and `take` has something to say."""
+        """Wait until it is this caller's turn, and `take` would return entries or an error."""
         self.waiting += 1
         try:
             with self._workers.attached(_Waiter(), user, self.notify):
@@ -70,6 +73,7 @@ class NewEntries:
             self.waiting -= 1
 
     def _wait_ms(self) -> float:
+        """Return how long the first waiting consumer must still wait, which may be infinity."""
         self._workers.commits.check_running()
         self._check_not_stuck()
         if not self._queue.open.has_offers():

@@ -14,12 +14,12 @@ PAGE_ENTRIES: Final = 500
 
 
 def id_from(stored: StreamId) -> Id:
-    """Return an id in the form that can be compared."""
+    """Convert a protobuf stream id to a tuple, which can be compared."""
     return stored.time_ms, stored.offset
 
 
 def stored_id(id_: Id) -> StreamId:
-    """Return an id in the form that is sent and stored."""
+    """Convert a stream id to the protobuf form that is sent and stored."""
     return StreamId(time_ms=id_[0], offset=id_[1])
 
 

@@ -49,7 +49,10 @@ class PendingEntries:
         return page.response
 
     async def reread(self, request: GroupRequest, readable: range) -> GroupResponse:
-        """Deliver the holder's own entries again. A deleted one has no record, and stays pending."""
+        """Deliver the consumer's own pending entries again.
+
+        A deleted one has no record, and stays pending.
+        """
         pending, page = self._pending, Page(request.count)
         holder = pending.holders[request.holder].id
         for id_ in list(islice(pending.ids(holder, id_from(request.first)), page.room + 1)):
@@ -64,7 +67,10 @@ class PendingEntries:
         return page.response
 
     async def claim(self, request: GroupRequest, readable: range) -> GroupResponse:
-        """Give idle entries to the holder. Those whose records were deleted stop being pending."""
+        """Give idle entries to the requesting consumer.
+
+        Entries with deleted records stop being pending.
+        """
         pending, page = self._pending, Page(request.count)
         looks = LOOKS_PER_CLAIM * page.room
         scanned = islice(pending.ids(first=id_from(request.first)), looks + 1)
